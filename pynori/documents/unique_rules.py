@@ -261,19 +261,12 @@ class Upserted(msgspec.Struct, rename="pascal"):
 
 def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
-    by_collection: dict[str, list[msgspec.Raw]] = {}
-    for rule in rules:
-        collection_key, encoded = _encode_rule(rule, suspension, is_shard)
-        by_collection.setdefault(collection_key, []).append(encoded)
-    return msgspec.json.encode(by_collection) if by_collection else b""
-
-
-@lru_cache(_RULES_CACHED)
-def _encode_rule(rule: UniqueRule, suspension: Suspension | None, is_shard: bool) -> tuple[str, msgspec.Raw]:
-    """Return the key of a rule's collection, and the JSON of the rule for the writer."""
     from pynori_core.documents import key_of
 
     flags = {"IsSuspended": True, "IsConverting": suspension is Suspension.CONVERTING} if suspension else {}
     if is_shard:
         flags["IsSharded"] = True
-    return key_of(rule.collection).decode(), msgspec.Raw(msgspec.json.encode(rule.for_writer() | flags))
+    by_collection: dict[str, list[dict[str, Any]]] = {}
+    for rule in rules:
+        by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | flags)
+    return msgspec.json.encode(by_collection) if by_collection else b""
