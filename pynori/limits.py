@@ -56,7 +56,7 @@ BACKUP_COMPRESSION_LEVEL: Final = 1  # of Zstandard; higher levels take the proc
 BACKUP_THREAD_NICE: Final = 10  # a backup takes the time that requests leave, and a tenth of a busy processor
 # The longest pause after a piece while others write. A slow destination already causes enough pauses.
 BACKUP_PAUSE_MS_MAX: Final = 5
-BACKUP_STALL_MS_MAX: Final = 10_000  # A backup waits so long for the next step of a rename or a drop.
+BACKUP_STALL_MS_MAX: Final = 10_000  # the longest that a backup waits for the next step of a rename or a drop
 BACKUP_BLOCK_ENTRIES: Final = 1_024  # keys in an average block, which an incremental backup writes whole or not at all
 BACKUP_ROUNDS_MAX: Final = 16  # rounds of catching up with the writers before a backup takes its last snapshot
 BACKUP_SEARCH_DEPTH: Final = 2  # levels of folders in which a restore looks for backups
@@ -613,7 +613,7 @@ STATE_COMMAND_SIZE_BYTES_MAX: Final = 4 * MIB  # one command as JSON, such as a 
 STATE_CHECKS_SIZE_BYTES_MAX: Final = 48 * MIB  # in addition, the ids, versions and collections that were checked for it
 STATE_LOOP_SIZE_BYTES_MAX: Final = 64 * KIB  # of commands that the event loop applies at once; a thread takes more
 STATE_SCRATCH_BYTES_MAX: Final = 96 * MIB  # changed pages in memory; beyond it, writers wait for a checkpoint
-STATE_CHECKPOINT_BYTES: Final = 4 * MIB  # of the journal between checkpoints, at least; two journal files suffice
+STATE_CHECKPOINT_BYTES: Final = 4 * MIB  # bytes of the journal after which a checkpoint begins
 STATE_CLEAR_STEP: Final = 4_096  # values of a replaced state that one transaction removes
 STATE_PART_SIZE_BYTES: Final = 1 * MIB  # a part of the whole state on its way to a node; one value may go beyond it
 STATE_PARTS_WINDOW: Final = 4  # parts on their way, which both ends hold in memory

@@ -38,7 +38,7 @@ from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
-_MOMENT_TRIES_MAX = 16  # One fails only if a rename or a drop begins within a few milliseconds.
+_MOMENT_RETRIES_MAX = 16  # A moment is of no use if another rename or drop has begun during the wait for it.
 _OPERATION_POLL_MS = 20
 _LOCK_ROWS_MAX = 64  # that a shard may have written since its last part, and still count as unchanged
 
@@ -156,32 +156,43 @@ class Backup:
         return summary
 
     def _whole_moment(self, stack: ExitStack, check: Check) -> Moment:
-        """Return a moment outside any rename or drop. Raises OperationFailed if one makes no progress."""
-        tries_left = _MOMENT_TRIES_MAX if self.shard is None else 1  # Shards agree on one cut.
-        while True:
-            tries_left = tries_left - 1 if self._wait_for_operations(check) else 0
+        """Return a moment outside any rename or drop. Raises OperationFailed if there is none to be had."""
+        have_ended = self._wait_for_operations(check)
+        retry_count = _MOMENT_RETRIES_MAX if self.shard is None else 0  # Shards agree on a single cut.
+        for _ in range(retry_count):
+            if not have_ended:
+                break
             with ExitStack() as attempt:
                 moment = attempt.enter_context(self._source.moment())
-                if not tries_left or not running_marks(moment.snapshot):  # Another may have just begun.
-                    require_whole(moment.snapshot)
+                if not running_marks(moment.snapshot):
                     stack.enter_context(attempt.pop_all())
                     return moment
+            have_ended = self._wait_for_operations(check)
+        moment = stack.enter_context(self._source.moment())
+        require_whole(moment.snapshot)
+        return moment
 
     def _wait_for_operations(self, check: Check) -> bool:
-        """Return True when no rename or drop is half done, or False if they stand still."""
-        etags: list[int] = []
-        deadline_ms = 0.0
-        while True:
-            with closing(self._source.snapshot()) as snapshot:
-                earlier, etags = etags, running_marks(snapshot)
-            if not etags:
-                return True
-            if etags != earlier:
+        """Wait for the renames and drops that are half done now. Return False if they stop making progress.
+
+        Later ones do not count, or a series of overlapping ones would hold the backup for ever.
+        """
+        awaited = self._running_marks()
+        deadline_ms = _now_ms() + limits.BACKUP_STALL_MS_MAX
+        while awaited:
+            threads.sleep(_OPERATION_POLL_MS)
+            check()
+            remaining = {id: etag for id, etag in self._running_marks().items() if id in awaited}
+            if remaining != awaited:
                 deadline_ms = _now_ms() + limits.BACKUP_STALL_MS_MAX
             elif _now_ms() > deadline_ms:
                 return False
-            threads.sleep(_OPERATION_POLL_MS)
-            check()
+            awaited = remaining
+        return True
+
+    def _running_marks(self) -> dict[str, int]:
+        with closing(self._source.snapshot()) as snapshot:
+            return running_marks(snapshot)
 
     def _last_etag(self) -> int:
         with closing(self._source.snapshot()) as snapshot:

@@ -43,12 +43,12 @@ def require_whole(snapshot: DocumentSnapshot, is_copied: Callable[[str], bool] =
                 refuse_running(mark.id, mark.json, is_copied)
 
 
-def running_marks(snapshot: DocumentSnapshot) -> list[int]:
-    """Return the etags of the marks for which `require_whole` raises. They change with each step of an operation."""
-    etags = []
+def running_marks(snapshot: DocumentSnapshot) -> dict[str, int]:
+    """Return the etag of each mark for which `require_whole` raises, by id. It changes with each step."""
+    etags: dict[str, int] = {}
     for prefix in MARK_PREFIXES:
         with snapshot.by_prefix(prefix) as marks:
-            etags += [mark.etag for mark in marks if _running_mark(mark.id, mark.json) is not None]
+            etags |= {mark.id: mark.etag for mark in marks if _running_mark(mark.id, mark.json) is not None}
     return etags
 
 

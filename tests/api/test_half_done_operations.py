@@ -100,12 +100,21 @@ def test_a_backup_or_a_copy_does_not_restore_half_done(address, tmp_path, monkey
         assert (prices(restored, "Parts"), prices(restored)) == ([], [] if kind == "drop" else [1] * COUNT)
 
 
-def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("address", "unseen_count"),
+    [("folder", 0), ("server", 0), ("shards", 0), ("folder", 1), ("server", 1)],
+    indirect=["address"],
+)
+def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_count):
+    """If the first look misses the rename, as one that begins just after it, the backup takes another moment."""
+    looks = count()
     with pynori.open(address) as db:
         parts = fill(db)
         with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
 
             def release_when_seen(snapshot):
+                if next(looks) < unseen_count:
+                    return {}
                 if etags := running_marks(snapshot):
                     may_go_on.set()
                 return etags
@@ -115,6 +124,15 @@ def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch):
             assert may_go_on.is_set()
     with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
         assert (prices(restored, "Parts"), prices(restored)) == ([], [1] * COUNT)
+
+
+def test_a_series_of_overlapping_drops_does_not_hold_a_backup_for_ever(tmp_path, monkeypatch):
+    with pynori.open(tmp_path / "db") as db:
+        parts = fill(db)
+        with halfway(monkeypatch, parts.drop):
+            monkeypatch.setattr(writing, "running_marks", lambda _: {f"drop {next(NUMBERS)}": 1})
+            with pytest.raises(OperationFailed, match="half done"):
+                db.backup(tmp_path / "backups")
 
 
 @pytest.mark.parametrize("address", ["server", "shards"], indirect=True)
