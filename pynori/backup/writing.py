@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from datetime import datetime, timedelta
+from functools import partial
 
 from pynori_core.documents import DocumentSnapshot
 from pynori_core.tools import backup_rows, backup_standing
@@ -147,17 +148,16 @@ class Backup:
                 stack.enter_context(self._source.keeping_deletions())
                 for piece in stack.enter_context(closing(image_pieces(self._source))):
                     file.add(Piece.INDEX, piece)
-            self._catch_up(file, buffer)
-            moment = self._whole_moment(stack, check)
+            moment = self._whole_moment(stack, partial(self._approach_moment, file, buffer, check))
             while rows := self._next_rows(moment.snapshot, buffer):
                 file.add(Piece.ROWS, rows)
             summary = self._write_blocks(file, moment)
         file.finish(summary)
         return summary
 
-    def _whole_moment(self, stack: ExitStack, check: Check) -> Moment:
+    def _whole_moment(self, stack: ExitStack, approach: Callable[[], bool]) -> Moment:
         """Return a moment outside any rename or drop. Raises OperationFailed if there is none to be had."""
-        have_ended = self._wait_for_operations(check)
+        have_ended = approach()
         retry_count = _MOMENT_RETRIES_MAX if self.shard is None else 0  # Shards agree on a single cut.
         for _ in range(retry_count):
             if not have_ended:
@@ -167,17 +167,25 @@ class Backup:
                 if not running_marks(moment.snapshot):
                     stack.enter_context(attempt.pop_all())
                     return moment
-            have_ended = self._wait_for_operations(check)
+            have_ended = approach()
         moment = stack.enter_context(self._source.moment())
         require_whole(moment.snapshot)
         return moment
 
-    def _wait_for_operations(self, check: Check) -> bool:
-        """Wait for the renames and drops that are half done now. Return False if they stop making progress.
+    def _approach_moment(self, file: FileWriter, buffer: bytearray, check: Check) -> bool:
+        """Catch up with the writers, and with the renames and drops that are half done. Return False if one stalls."""
+        self._catch_up(file, buffer)
+        if awaited := self._running_marks():
+            if not self._wait_for_operations(awaited, check):
+                return False
+            self._catch_up(file, buffer)  # Otherwise the last snapshot would have to supply all moved documents.
+        return True
+
+    def _wait_for_operations(self, awaited: dict[str, int], check: Check) -> bool:
+        """Wait until some `running_marks` are gone. Return False if their operations stop making progress.
 
         Later ones do not count, or a series of overlapping ones would hold the backup for ever.
         """
-        awaited = self._running_marks()
         deadline_ms = _now_ms() + limits.BACKUP_STALL_MS_MAX
         while awaited:
             threads.sleep(_OPERATION_POLL_MS)

@@ -71,6 +71,13 @@ def halfway(monkeypatch, operation):
         assert running.result() == COUNT
 
 
+def releasing(snapshot, may_go_on):
+    """Return the running marks, and let a held operation go on once a backup has seen it."""
+    if etags := running_marks(snapshot):
+        may_go_on.set()
+    return etags
+
+
 def on_wait(monkeypatch, act):
     """Call a function when a migration begins to wait for an operation."""
     wait_for_end = exclusion.wait_for_end
@@ -113,17 +120,31 @@ def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_coun
         with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
 
             def release_when_seen(snapshot):
-                if next(looks) < unseen_count:
-                    return {}
-                if etags := running_marks(snapshot):
-                    may_go_on.set()
-                return etags
+                return {} if next(looks) < unseen_count else releasing(snapshot, may_go_on)
 
             monkeypatch.setattr(writing, "running_marks", release_when_seen)
             db.backup(tmp_path / "backups")
             assert may_go_on.is_set()
     with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
         assert (prices(restored, "Parts"), prices(restored)) == ([], [1] * COUNT)
+
+
+def test_the_last_snapshot_of_a_backup_does_not_supply_the_documents_of_a_rename(tmp_path, monkeypatch):
+    behind_counts = []
+    approach = writing.Backup._approach_moment
+
+    def measured(backup, *arguments):
+        have_ended = approach(backup, *arguments)
+        behind_counts.append(backup._last_etag() - backup._etag)
+        return have_ended
+
+    with pynori.open(tmp_path / "db") as db:
+        parts = fill(db)
+        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+            monkeypatch.setattr(writing.Backup, "_approach_moment", measured)
+            monkeypatch.setattr(writing, "running_marks", lambda snapshot: releasing(snapshot, may_go_on))
+            db.backup(tmp_path / "backups")
+    assert behind_counts[-1] < COUNT - 1
 
 
 def test_a_series_of_overlapping_drops_does_not_hold_a_backup_for_ever(tmp_path, monkeypatch):
