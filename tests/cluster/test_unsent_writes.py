@@ -172,6 +172,30 @@ def test_a_folder_with_a_forced_revision_in_doubt_is_neither_merged_nor_deleted(
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("received", ["attachment", "cluster-wide write"])
+def test_what_a_node_has_only_received_is_never_taken_for_an_unsent_write(tmp_path, received):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await until(lambda: "C" in a.state.records.topology("db").members and c.server.databases.look_up("db")[0])
+        await c.server.databases.find("db").replication.close()
+        here, there = (node.server.databases.find("db").database for node in (c, a))
+        put = {"Type": "PUT", "Id": "d", "Document": {}}
+        if received == "attachment":  # The receiver counts its size in notes of its own.
+            await ask(a, "POST", f"{DB}/bulk_docs", {"Commands": [put]}, 201)
+            await ask(a, "PUT", f"{DB}/attachments?id=d&name=f", {"a": "b" * 100_000}, 201)
+            await ask(a, "POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "ForceRevisionCreation", "Id": "d"}]}, 201)
+            await receive_all(here, there)
+        else:
+            await ask(a, "POST", f"{DB}/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": [put]}, 201)
+        await until(lambda: stored(c, "d"))
+        assert files._has_items_beyond(here, there.change_vector) is None
+        await here.put("d", b'{"is_own":true}')
+        assert files._has_items_beyond(here, there.change_vector) is True
+
+    run(tmp_path, steps)
+
+
 def test_an_unsent_deletion_is_not_purged_while_closed_files_are_read(tmp_path):
     async def steps(cluster):
         (a,) = await cluster.of(1)

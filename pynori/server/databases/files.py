@@ -30,7 +30,7 @@ from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evide
 from pynori.cluster.recovery.folder_marks import read_mark
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.kinds import Flag
+from pynori.documents.kinds import Flag, Kind
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.letters import to_lower
@@ -57,6 +57,7 @@ _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance 
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
 _REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
 _TOMBSTONE_HOLDER = "closed files"
+_CLUSTER_TAGS = ("RAFT:", "TRXN:")  # of the entries that a cluster-wide transaction adds to a change vector
 _HEADS_PER_READ = 1_024
 
 type KeptStanding = tuple[str, int, int]  # a folder's change vector, epoch and position
@@ -440,7 +441,7 @@ def _has_items_beyond(database: Database, covered: str) -> bool | None:
 
     Replication also sends some items that the vector covers. Versions in conflict, and what a rule has made of them,
     are no news to an instance that has seen those versions. But a forced revision has only the vector of its document,
-    so nothing tells whether it was made here or received.
+    so nothing tells whether it was made here or received. Nor does `covered` count the cluster-wide transactions.
     """
     counts = change_vectors.read(covered)
     position = counts.get(database.id, 0)
@@ -449,21 +450,28 @@ def _has_items_beyond(database: Database, covered: str) -> bool | None:
         outgoing = database.outgoing(position, covered, items_max=1, bytes_max=1)
         if outgoing.items:
             for head in _heads_between(database, position, outgoing.last_etag):
-                if not change_vectors.covers(counts, change_vectors.read(head.change_vector)):
+                entries = head.change_vector.split(",")
+                of_instances = [entry for entry in entries if not entry.strip().startswith(_CLUSTER_TAGS)]
+                if not change_vectors.covers(counts, change_vectors.read(",".join(of_instances))):
                     return True
-                is_in_doubt |= bool(head.item_flags & Flag.FORCED)
+                is_in_doubt |= bool(head.item_flags & Flag.FORCED) or of_instances != entries
         if outgoing.ended:
             return None if is_in_doubt else False
         position = outgoing.last_etag
 
 
 def _heads_between(database: Database, after_etag: int, last_etag: int) -> Iterator[StreamItem]:
-    """Yield the items of all kinds in a range of etags, without their bodies and without the output of indexes."""
+    """Yield the items in a range of etags that replication could send, without their bodies."""
     while after_etag < last_etag:
         with closing(database.snapshot()) as snapshot:
             heads = snapshot.heads_since(after_etag, min(last_etag - after_etag, _HEADS_PER_READ), extensions=True)
-        yield from (head for head in heads if head.etag <= last_etag and not head.item_flags & Flag.FROM_INDEX)
+        yield from (head for head in heads if head.etag <= last_etag and not _is_local(head))
         after_etag = heads[-1].etag if heads else last_etag
+
+
+def _is_local(head: StreamItem) -> bool:
+    """Return whether an instance derives a row from others. The content of an attachment travels with its reference."""
+    return head.kind in (Kind.NOTE.name, Kind.CONTENT.name) or bool(head.item_flags & Flag.FROM_INDEX)
 
 
 def _create_mark(mark: Path) -> None:

@@ -322,7 +322,7 @@ class Instances:
         elif await self._files.read_vector(name) is None:
             await self._put_aside(name, "cannot be read")
         elif has_more is None:  # A merge could bring back deleted documents.
-            await self._put_aside(name, "may have forced revisions that the others lack")
+            await self._put_aside(name, "may have forced revisions or cluster-wide writes that the others lack")
         else:
             await self._keep_unsent_writes(name)
 
