@@ -35,7 +35,15 @@ from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UnfitRule
-from pynori.errors import CollectionMismatch, DuplicateValue, InvalidArgument, PynoriError, with_our_errors
+from pynori.errors import (
+    CollectionMismatch,
+    DuplicateValue,
+    Forbidden,
+    InvalidArgument,
+    OperationFailed,
+    PynoriError,
+    with_our_errors,
+)
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
@@ -175,6 +183,7 @@ class Database(Closing):
         Raises:
             DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
             InvalidArgument: The class reads a unique field in another way than its rule can.
+            Unavailable: The database cannot be asked for a unique rule, or cannot store it now.
         """
         made = collection_of(self.connected, kind, name, unique, indexes, base, subclasses)
         self.connected.classes.homes.note(made.model, made.name)
@@ -184,8 +193,11 @@ class Database(Closing):
             except DuplicateValue, UnfitRule:
                 self.connected.forget_declarations(made._declared_rules)
                 raise
+            except Forbidden, OperationFailed, InvalidArgument:
+                pass  # The rule cannot be stored here, but a program may still read. Its first write gets the error.
             except PynoriError:
-                pass  # A program that only reads may lack the right. Its first write tries again, and gets the error.
+                if unique:  # Other clients would go on unbound, as when the cluster has no majority.
+                    raise
         return made
 
     # ---- reads

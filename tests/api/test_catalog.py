@@ -105,6 +105,18 @@ def test_rules_hold_in_the_folder_of_a_stopped_server_and_in_what_is_made_of_it(
                 db.collection("Users").put({})
 
 
+def test_a_declaration_does_not_succeed_while_the_database_is_unavailable(tmp_path):
+    server = RestartableServer(tmp_path).start()
+    try:
+        with pynori.open(f"{server.url}/Shop", timeout=0.5) as db:
+            server.kill()
+            with pytest.raises(pynori.errors.Unavailable):
+                db.collection("Users", unique=["email"])
+            db.collection("Orders", indexes=["total"])  # No result depends on an index.
+    finally:
+        server.kill()
+
+
 def test_the_copy_of_the_rules_follows_a_removal_and_is_kept_at_a_restart(tmp_path):
     folder = tmp_path / "Databases/Shop"
     server = RestartableServer(tmp_path).start()
