@@ -183,7 +183,8 @@ class Database(Closing):
         Raises:
             DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
             InvalidArgument: The class reads a unique field in another way than its rule can.
-            Unavailable: The database cannot be asked for a unique rule, or cannot store it now.
+            Unavailable: The database cannot be asked for a unique rule, or cannot store it now. Other failures of the
+                request, such as `OutcomeNotKnown`, are raised too.
         """
         made = collection_of(self.connected, kind, name, unique, indexes, base, subclasses)
         self.connected.classes.homes.note(made.model, made.name)
