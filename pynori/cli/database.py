@@ -392,7 +392,9 @@ def _delete(url: str, name: str, **parameters: Any) -> None:
     if not answer["PendingDeletes"]:
         return
     silent = f"node {names_of(answer['PendingDeletes'])} does not respond"
-    if not parameters.get("FromNodes"):
+    if not parameters["HardDelete"]:
+        say(f"{silent}, and will close its files when it is back")
+    elif not parameters.get("FromNodes"):
         say(f"{silent}, and will delete its files when it is back")
     elif parameters.get("Force"):
         say(f"{silent}, and will remove its copy when it is back")

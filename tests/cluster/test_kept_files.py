@@ -298,7 +298,7 @@ def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_pat
     run(tmp_path, steps)
 
 
-def test_the_folders_of_a_removed_node_go_only_to_their_own_database_unless_they_are_unmarked(tmp_path):
+def test_the_folders_of_a_removed_node_are_put_aside_unless_they_are_unmarked(tmp_path):
     async def steps(cluster):
         a, b, c = await cluster.of(3)
         await make_leader(a, [b, c])
@@ -320,8 +320,9 @@ def test_the_folders_of_a_removed_node_go_only_to_their_own_database_unless_they
         for name, members in (("db", "ABC"), ("wanted", "C")):
             await api_of(a).json("PUT", f"/admin/databases?name={name}", {"Topology": {"Members": list(members)}}, 201)
         await until(lambda: all(opened_on(c, name) for name in ("db", "wanted", "same")))
+        await until(lambda: opened_on(c, "same").database.statistics().documents)
         assert [opened_on(c, name).database.statistics().documents for name in ("db", "wanted", "same")] == [0, 1, 1]
-        assert [path.name.split(".")[0] for path in folder.glob("*.old")] == ["db"]
+        assert sorted(path.name.split(".")[0] for path in folder.glob("*.old")) == ["db", "same"]
         assert not (folder / "same" / "left-over").exists()
 
     run(tmp_path, steps)

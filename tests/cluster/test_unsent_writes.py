@@ -1,4 +1,4 @@
-"""A kept folder with acknowledged writes that the members lack is merged or refused, and never put aside."""
+"""A kept folder with acknowledged writes that the members lack is never put aside, and none is merged unasked."""
 
 import shutil
 from operator import attrgetter
@@ -9,8 +9,10 @@ from pynori import limits
 from pynori.cluster.commands import kept_files
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import Delete, Terms
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, Unavailable
+from pynori.replication.outgoing import INTERNAL
 from pynori.server.databases import files
+from pynori.server.parts.replication import NOT_IN_GROUP
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
 from tests.documents.test_replication import with_two
@@ -35,41 +37,127 @@ async def remove_silent_node(cluster, monkeypatch, *, has_unsent_write=True):
     return a, c, folder
 
 
-async def start_without_sending(a, c):
-    """Start node C, which cannot send its write to a database that is disabled."""
-    await a.server.databases.set_disabled("db", True)
+async def start_again(a, c):
+    """Start node C, and wait until it knows all that node A has decided."""
     await c.start()
-    await until(lambda: c.state.records.is_disabled("db") and a.server.sharding.network.is_reachable("C"))
-    await a.server.databases.set_disabled("db", False)
+    await until(lambda: c.state.raft_index >= a.state.raft_index and a.server.sharding.network.is_reachable("C"))
     assert not stored(a, "own")
+
+
+def refusal_on(node):
+    return node.server.databases.failures().get("db", "")
 
 
 def folders_put_aside(folder):
     return list(folder.parent.glob("db.*.old"))
 
 
-def test_an_unsent_write_in_kept_files_is_reported_and_merged(tmp_path, monkeypatch):
+def test_an_unsent_write_in_kept_files_is_reported_and_merged_only_on_request(tmp_path, monkeypatch):
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch)
-        await start_without_sending(a, c)
+        await start_again(a, c)
         await until(lambda: "unsent-writes" in keys_of_problems(c))
+        assert "empty file `merge`" in await command(a, "database", "add-node", "db", "C", code=1)
+        assert a.state.records.instances("db") == ["A"]
+        (folder / "merge").touch()
         await command(a, "database", "add-node", "db", "C")
         await until(lambda: stored(a, "own") and stored(c, "own") and not a.state.files.kept_on("db"))
         assert "unsent-writes" not in keys_of_problems(c) and not folders_put_aside(folder)
         assert kept_files.COVERED_PREFIX + "db" not in a.state.tables["cluster"]
+        assert not (folder / "merge").exists() and not (folder / "unsent").exists()
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("choice", ["merge", "move", "none is needed"])
+def test_a_node_that_is_added_while_it_is_down_waits_for_a_choice(tmp_path, monkeypatch, choice):
+    async def steps(cluster):
+        a, c, folder = await remove_silent_node(cluster, monkeypatch, has_unsent_write=choice != "none is needed")
+        await command(a, "database", "add-node", "db", "C")
+        await start_again(a, c)
+        if choice != "none is needed":
+            await until(lambda: "may have writes" in refusal_on(c))
+            assert not stored(a, "own")
+        if choice == "merge":
+            (folder / "merge").touch()
+        elif choice == "move":
+            shutil.move(folder, tmp_path / "moved")
+        await until(lambda: not a.state.files.kept_on("db") and stored(c, "shared"))
+        await until(lambda: bool(stored(a, "own")) is (choice == "merge"))
+        assert len(folders_put_aside(folder)) == (choice == "none is needed")
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("flags", [[], ["--keep-files"]])
+def test_a_member_takes_nothing_from_a_removed_instance_even_if_its_node_is_added_again(tmp_path, flags):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await until(lambda: "C" in a.state.records.topology("db").members and c.server.databases.look_up("db")[0])
+        hello = {"kind": INTERNAL, **c.server.databases.find("db").replication._introduce()}
+        await c.stop()
+        await command(a, "database", "remove-node", "db", "C", *flags)
+        with pytest.raises(Unavailable, match=NOT_IN_GROUP):
+            a.server.databases.find("db").replication.accept(hello)
+        await command(a, "database", "add-node", "db", "C")
+        with pytest.raises(Unavailable, match=NOT_IN_GROUP):
+            a.server.databases.find("db").replication.accept(hello)
+        await c.start()
+        await until(lambda: "C" in a.state.records.topology("db").members and not c.state.files.is_unmade("db"))
+        await ask(c, "PUT", f"{DB}/docs?id=later", {}, 201)
+        await until(lambda: stored(a, "later"))
+
+    run(tmp_path, steps)
+
+
+def test_rows_that_a_cluster_wide_deletion_has_derived_do_not_get_an_outdated_folder_merged(tmp_path, monkeypatch):
+    def cluster_wide(change):
+        return {"TransactionMode": "ClusterWide", "Commands": [change]}
+
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await ask(a, "PUT", f"{DB}/docs?id=d", {}, 201)
+        await ask(a, "PUT", f"{DB}/attachments?id=d&name=f", {}, 201)
+        await ask(a, "POST", f"{DB}/bulk_docs", cluster_wide({"Type": "PUT", "Id": "gone", "Document": {}}), 201)
+        await until(lambda: stored(c, "d") and stored(c, "gone") and "C" in a.state.records.topology("db").members)
+        monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+        await c.server.databases.find("db").replication.close()
+        await ask(a, "POST", f"{DB}/bulk_docs", cluster_wide({"Type": "DELETE", "Id": "d"}), 201)
+        await until(lambda: not stored(c, "d"))
+        await c.stop()
+        await command(a, "database", "remove-node", "db", "C", "--keep-files")
+        await ask(a, "DELETE", f"{DB}/docs?id=gone", None, 204)
+        await start_again(a, c)
+        with pytest.raises(OperationFailed, match="may have writes"):
+            await a.server.databases.add_instance("db", "C", None)
+        assert not stored(a, "gone")
 
     run(tmp_path, steps)
 
 
 @pytest.mark.parametrize("has_unsent_write", [True, False])
-def test_a_node_that_is_added_while_it_is_down_merges_only_unsent_writes(tmp_path, monkeypatch, has_unsent_write):
+def test_the_folder_of_a_node_that_has_left_the_cluster_is_not_merged_unasked(tmp_path, monkeypatch, has_unsent_write):
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch, has_unsent_write=has_unsent_write)
-        await command(a, "database", "add-node", "db", "C")
+        await a.server.nodes.remove("C")
+        await ask(a, "DELETE", f"{DB}/docs?id=shared", None, 204)
         await c.start()
-        await until(lambda: not a.state.files.kept_on("db") and stored(c, "shared"))
-        await until(lambda: bool(stored(a, "own")) is has_unsent_write)
-        assert len(folders_put_aside(folder)) == (0 if has_unsent_write else 1)
+        await until(lambda: c.state.is_passive and not c.server.databases.open_databases())
+        await until(
+            lambda: not c.state._is_moving and not c.state.driver.is_busy and not c.server.databases.has_turn("db")
+        )
+        await a.server.nodes.add(c.server.url)
+        await until(lambda: c.state.records.has("db") and a.server.sharding.network.is_reachable("C"))
+        if has_unsent_write:
+            with pytest.raises(OperationFailed, match="may have writes"):
+                await a.server.databases.add_instance("db", "C", None)
+            (folder / "merge").touch()
+        await a.server.databases.add_instance("db", "C", None)
+        await until(lambda: "C" in a.state.records.topology("db").members)
+        await until(lambda: bool(stored(a, "own")) is has_unsent_write and not stored(c, "shared"))
+        assert len(folders_put_aside(folder)) == (not has_unsent_write)
 
     run(tmp_path, steps)
 
@@ -94,10 +182,10 @@ def test_received_writes_that_no_heartbeat_has_reported_are_not_taken_for_unsent
 def test_unsent_writes_are_not_overwritten_by_the_copy_of_a_strong_database(tmp_path, monkeypatch):
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch)
-        await start_without_sending(a, c)
+        await start_again(a, c)
         await command(a, "database", "consistency", "db", "strong")
         await until(lambda: c.state.raft_index >= a.state.raft_index)
-        with pytest.raises(OperationFailed, match=r"on node C has writes that the members lack.*cannot merge"):
+        with pytest.raises(OperationFailed, match=r"on node C may have writes that the members lack.*cannot merge"):
             await a.server.databases.add_instance("db", "C", None)
         assert a.state.records.instances("db") == ["A"]
         shutil.move(folder, tmp_path / "moved")
@@ -115,10 +203,10 @@ def test_files_that_an_earlier_release_has_kept_wait_for_a_choice(tmp_path, monk
     async def steps(cluster):
         monkeypatch.setattr(kept_files, "note_covered", note_as_in_0_4)
         a, c, folder = await remove_silent_node(cluster, monkeypatch)
-        await start_without_sending(a, c)
-        with pytest.raises(OperationFailed, match=r"may have writes.*move it out.*empty file `unsent`"):
+        await start_again(a, c)
+        with pytest.raises(OperationFailed, match=r"may have writes.*move it out.*empty file `merge`"):
             await a.server.databases.add_instance("db", "C", None)
-        (folder / "unsent").touch()
+        (folder / "merge").touch()
         await a.server.databases.add_instance("db", "C", None)
         await until(lambda: stored(a, "own"))
 
@@ -161,7 +249,7 @@ def test_a_folder_with_a_forced_revision_in_doubt_is_neither_merged_nor_deleted(
         await receive_all(c.server.databases.find("db").database, a.server.databases.find("db").database)
         await c.stop()
         await command(a, "database", "remove-node", "db", "C", *["--keep-files"] * keeps_files)
-        await start_without_sending(a, c)
+        await start_again(a, c)
         if keeps_files:
             with pytest.raises(OperationFailed, match="may have writes"):
                 await a.server.databases.add_instance("db", "C", None)

@@ -68,6 +68,11 @@ class InstanceFiles:
         """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
         return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
 
+    def has_earlier_instance(self, name: str, tag: str) -> bool:
+        """Return whether a node was added to a database again, and may still run the instance that it had before."""
+        is_unmade = tag in instance_files.unmade(self._replica.tables["creating"].get(to_lower(name)))
+        return is_unmade and (tag in self.deletions(name) or tag in self.kept_on(name))
+
     def outdated_on(self, name: str) -> set[str]:
         """Return those nodes of `kept_on` whose files a database of that name has gone on without."""
         deletions = self.kept_on(name)

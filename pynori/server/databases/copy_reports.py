@@ -72,6 +72,11 @@ class CopyReports:
             record["DatabaseName"], group_topology, bool(record["Disabled"]), reports, strong.is_strong(record)
         )
 
+    async def ask_members(self, name: str) -> str | None:
+        """Return the change vector of a complete member on another node, or None if none responds."""
+        survey = await self.survey(name, silent=frozenset({self._state.node_tag}))
+        return next((survey.vector(tag) for tag in survey.topology.members if survey.is_complete(tag)), None)
+
     async def _ask(self, tag: str, question: dict[str, Any]) -> CopyReport | None:
         """Return the report of one node, which may be this one, or None if it does not respond."""
         state = self._state

@@ -103,6 +103,7 @@ class Databases(OpenDatabases):
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
         self.removal = Removal(self, self._instances, state, clock, is_damaged)
+        files.ask_members = self.removal.reports.ask_members
         self.loading = Loading(self, self._instances, clock, unload_rules)
         self._work = Tasks()  # Work on files, which a stopping server waits for.
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong

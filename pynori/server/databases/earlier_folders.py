@@ -1,23 +1,26 @@
 """Decides what a new instance does with a folder that already has its name. No other module decides that.
 
-Two rules hold, whoever has added the instance, once the node has closed an earlier one that was deleted:
+Two rules hold, whoever has added the instance, once the node has closed an earlier one that was removed:
 
-1. A folder with acknowledged writes that no remaining instance has is never put aside in silence. These are its
-   *unsent writes*, and an instance of the same database merges them.
-2. A folder that a deletion has kept, and that has no unsent writes, is outdated and is never merged. It may have
-   documents whose deletion no member remembers.
+1. A folder that may have acknowledged writes which no remaining instance has is neither renamed nor opened unasked.
+   These are its *unsent writes*. The node refuses the instance until an operator has moved the folder away, or has
+   asked for a merge.
+2. The folder of a removed instance is merged only on that request. It may have documents whose deletion no member
+   remembers, and change vectors cannot tell a client's write from a row that the instance has derived.
 
-If the node cannot tell which rule applies, or cannot merge, it refuses the instance and leaves the folder as it is.
-Writes count as given up if their whole database was deleted, or if an operator has forced their loss. A node
-that was removed from its cluster has nothing to compare with: it reuses its folder, or renames it and reports that.
+So an error in favour of unsent writes costs only a refusal. Writes count as given up if their whole database was
+deleted, or if an operator has forced their loss.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from pynori.errors import OperationFailed
+
+MERGE: Final = "merge"  # The empty file with which an operator asks for the merge of a folder.
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,24 +30,29 @@ class EarlierFolder:
     path: Path
     node_tag: str
     is_foreign: bool  # It has not served this database, and is not offered to a new one either.
-    is_kept: bool  # A deletion has kept it, and no creation has chosen it.
-    has_unsent_writes: bool | None  # This concerns only writes to this database. None: the node cannot tell.
+    is_outdated: bool  # A deletion has kept it and no creation has chosen it, or its database has gone on without it.
+    may_have_unsent_writes: bool  # This concerns only writes to this database.
     can_merge: bool  # A strong instance cannot: it would replace the content by a copy.
+    is_merge_wanted: bool
 
 
 def must_put_aside(folder: EarlierFolder) -> bool:
     """Return whether a new instance renames the folder instead of opening it. Raises OperationFailed if neither."""
-    if folder.has_unsent_writes is False:
-        return folder.is_foreign or folder.is_kept
-    if folder.has_unsent_writes and folder.can_merge:
+    if not folder.may_have_unsent_writes:
+        return folder.is_foreign or folder.is_outdated
+    if folder.can_merge and folder.is_merge_wanted:
         return False
-    verb = "has" if folder.has_unsent_writes else "may have"
-    refusal = (
-        f"the folder {folder.path} on node {folder.node_tag} {verb} writes that the members lack. To start with a new "
-        "copy, move it out of the folder Databases, and read it with `pynori export --folder`."
-    )
-    if not folder.can_merge:
-        raise OperationFailed(f"{refusal} A strong database cannot merge it.")
     raise OperationFailed(
-        f"{refusal} To merge it, which may bring back deleted documents, create an empty file `unsent` in it."
+        f"the folder {folder.path} on node {folder.node_tag} may have writes that the members lack. "
+        + describe_choices(can_merge=folder.can_merge)
     )
+
+
+def describe_choices(*, can_merge: bool) -> str:
+    """Return the sentences that tell an operator what to do with a folder that may have unsent writes."""
+    new_copy = (
+        "To start with a new copy, move it out of the folder Databases, and read it with `pynori export --folder`."
+    )
+    if not can_merge:
+        return f"{new_copy} A strong database cannot merge it."
+    return f"{new_copy} To merge it, which may bring back deleted documents, create an empty file `{MERGE}` in it."

@@ -6,8 +6,8 @@ finds the encryption key for a folder, and reads the change vector of a closed d
 be removed without losing writes.
 
 A folder is *left over* if it has stayed although nobody has asked for that: at the removal of its node, for unsent
-writes, or in an old copy of the data directory. Only the database that it came from takes it back. Any other one of
-that name puts it aside.
+writes, or in an old copy of the data directory. Only the database that it came from can take it back. Any other one
+of that name puts it aside.
 
 `earlier_folders.py` has the rules by which a new instance takes over such a folder, or one that a deletion has kept.
 """
@@ -43,7 +43,7 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
-from pynori.server.databases.earlier_folders import EarlierFolder, must_put_aside
+from pynori.server.databases.earlier_folders import MERGE, EarlierFolder, must_put_aside
 from pynori.server.databases.folder_owners import is_owner, set_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
@@ -53,7 +53,7 @@ from pynori.upgrade.server.folder_names import DatabaseFolders
 from pynori.upgrade.server.steps import FOLDER_STEPS
 from pynori.upgrade.steps import run_steps
 
-_UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
+_UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance, which may have unsent writes.
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
 _REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
 _TOMBSTONE_HOLDER = "closed files"
@@ -78,6 +78,10 @@ class DatabaseFiles:
         self._rand = rand
         self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
+        # This returns the change vector of a complete member of a database, or None. It is set before any is opened.
+        self.ask_members: Callable[[str], Awaitable[str | None]] | None = None
+        self._refused_keys: set[str] = set()  # lower-case names of the instances that a folder keeps from being made
+        self._uncompared_keys: set[str] = set()  # those of them for which no member has told its change vector
         state.before_leaving = self._mark_as_left_over
         state.recovery.only_copies.on_old_files = self._mark_unused_as_left_over
 
@@ -166,9 +170,7 @@ class DatabaseFiles:
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
         if path is not None and (filesystem.exists(path) or not may_create):
-            if self.is_left_over(name):
-                for mark in (_LEFT_OVER, _UNSENT):
-                    (path / mark).unlink(missing_ok=True)
+            await asyncio.to_thread(_remove_marks, path)
             return await self.copies.check(await self._open(name, path), group, self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:
@@ -189,7 +191,10 @@ class DatabaseFiles:
         Returns the mark that a newly made folder needs, if any.
         """
         mark = self._successor_mark(name, path)
-        if await self.must_put_aside(name):
+        self._refused_keys.add(to_lower(name))
+        is_in_the_way = await self.must_put_aside(name)
+        self._refused_keys.discard(to_lower(name))
+        if is_in_the_way:
             aside = await self.put_aside(name)
             log.warn("databases", f"the folder of {name} was outdated or left over, and is now {aside}", db=name)
         elif mark is not None and filesystem.exists(path):
@@ -208,6 +213,20 @@ class DatabaseFiles:
         mark = self._successor_mark(name, path)
         return mark is not None and not filesystem.exists(mark)
 
+    def may_accept_now(self, key: str) -> bool:
+        """Return whether a new instance was refused because of its folder, and the reason may have gone since."""
+        records = self._state.records
+        if key not in self._refused_keys or not self._state.files.is_unmade(key) or not records.has(key):
+            return False
+        name = records.shared(key)["DatabaseName"]
+        if not self.exist(name) or (self._is_merge_wanted(name) and self.can_merge(name)):
+            return True
+        return key in self._uncompared_keys and not set(records.topology(key).members) <= set(self._state.away())
+
+    def _is_merge_wanted(self, name: str) -> bool:
+        path = self.path(name)
+        return path is not None and filesystem.exists(path / MERGE)
+
     async def must_put_aside(self, name: str) -> bool:
         """Return whether a new instance of a closed database would rename its folder. Raises OperationFailed."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
@@ -219,13 +238,14 @@ class DatabaseFiles:
             path,
             self._state.node_tag,
             is_foreign=not is_own and self._is_in_the_way(name),
-            is_kept=mark is not None and not is_successor,
-            has_unsent_writes=False if is_successor else await self.find_unsent_writes(name),
-            can_merge=self._can_merge(name),
+            is_outdated=(mark is not None and not is_successor) or (is_own and self._was_left_behind(name)),
+            may_have_unsent_writes=is_own and not is_successor and await self._may_have_unsent_writes(name),
+            can_merge=self.can_merge(name),
+            is_merge_wanted=self._is_merge_wanted(name),
         )
         return must_put_aside(folder)
 
-    def _can_merge(self, name: str) -> bool:
+    def can_merge(self, name: str) -> bool:
         """Return whether a new instance on this node is not strong, or will not be when it is added."""
         records = self._state.records
         will_be_strong = records.has(name) and not records.is_here(name) and strong.delays_copies(records.shared(name))
@@ -239,17 +259,36 @@ class DatabaseFiles:
         group = self._state.records.group_id(name)
         return is_owner(path, group) or read_mark(path).group == group
 
-    async def find_unsent_writes(self, name: str) -> bool | None:
-        """Return whether the folder of a removed instance has writes that the members lack, or None if in doubt."""
-        if not self._is_own(name):
-            return False
+    def _was_left_behind(self, name: str) -> bool:
+        """Return whether a folder is left over, and a multi-master database has instances on other nodes.
+
+        A strong instance takes a copy in any case, and keeps the earlier files if they may have more.
+        """
+        has_siblings = bool(set(self._state.records.instances(name)) - {self._state.node_tag})
+        return has_siblings and self.is_left_over(name) and self.can_merge(name)
+
+    async def _may_have_unsent_writes(self, name: str) -> bool:
+        """Return False only if the members are known to have all writes in the folder, or those were given up."""
+        key = to_lower(name)
+        self._uncompared_keys.discard(key)
         if self.has_unsent_writes(name):
             return True
         files = self._state.files
-        if (covered := files.kept_covered(name)) is None:
-            # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
-            return None if files.kept_on(name).get(self._state.node_tag, 0) > 0 else False
-        return await self.has_more(name, covered)
+        covered = files.kept_covered(name)
+        # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
+        is_unnoted = files.kept_on(name).get(self._state.node_tag, 0) > 0
+        if covered is None and not (is_unnoted or self._was_left_behind(name)):
+            return False
+        if covered is None and self.can_merge(name):
+            assert self.ask_members is not None
+            if (covered := await self.ask_members(name)) is None:
+                self._uncompared_keys.add(key)
+        return covered is None or await self.has_more(name, covered) is not False
+
+    async def has_kept_writes(self, name: str) -> bool:
+        """Return whether the kept folder of a removed instance has items beyond what the members had at the removal."""
+        covered = self._state.files.kept_covered(name)
+        return covered is not None and self._is_own(name) and bool(await self.has_more(name, covered))
 
     async def has_more(self, name: str, covered: str) -> bool | None:
         """Return whether a closed database has an item that a change vector lacks, or None if it cannot tell."""
@@ -472,6 +511,14 @@ def _heads_between(database: Database, after_etag: int, last_etag: int) -> Itera
 def _is_local(head: StreamItem) -> bool:
     """Return whether an instance derives a row from others. The content of an attachment travels with its reference."""
     return head.kind in (Kind.NOTE.name, Kind.CONTENT.name) or bool(head.item_flags & Flag.FROM_INDEX)
+
+
+def _remove_marks(folder: Path) -> None:
+    """Remove the marks of a folder that is an instance again. The request for a merge goes last. This blocks."""
+    for mark in (_LEFT_OVER, _UNSENT, MERGE):
+        if filesystem.exists(folder / mark):
+            (folder / mark).unlink()
+            sync_directory(folder)
 
 
 def _create_mark(mark: Path) -> None:

@@ -35,6 +35,7 @@ from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.databases.earlier_folders import describe_choices
 from pynori.server.databases.ongoing import TASK_TYPES, tasks_of
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
@@ -97,7 +98,7 @@ class Instances:
     async def _check_kept(self, name: str) -> None:
         await self.follow(to_lower(name))  # This closes the instance.
         async with self._databases.turn(name):
-            if self._is_absent(name) and await self._files.find_unsent_writes(name):
+            if self._is_absent(name) and await self._files.has_kept_writes(name):
                 await self._keep_unsent_writes(name)
 
     def _is_absent(self, name: str) -> bool:
@@ -321,15 +322,15 @@ class Instances:
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
             await self._put_aside(name, "cannot be read")
-        elif has_more is None:  # A merge could bring back deleted documents.
+        elif has_more is None:
             await self._put_aside(name, "may have forced revisions or cluster-wide writes that the others lack")
         else:
             await self._keep_unsent_writes(name)
 
     async def _keep_unsent_writes(self, name: str) -> None:
-        """Report and mark the folder of a deleted instance, which the next one on this node takes over."""
+        """Report and mark the folder of a deleted instance, so that the next one on this node waits for a choice."""
         self._with_unsent_writes.add(name)
-        log.error("databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name)
+        log.error("databases", f"the deleted instance of {name} may have unsent writes, so its files stay", db=name)
         with contextlib.suppress(OSError):  # the problem then lasts until the process ends
             await self._files.note_unsent_writes(name)
 
@@ -348,26 +349,24 @@ class Instances:
             outcome = f"is kept as {await self._files.put_aside(name)}"
         except OSError as error:  # its folder may be a mount point
             outcome = f"stays in place, because it cannot be renamed: {error}"
+            if not self._files.copies.is_strong(name):
+                await self._keep_unsent_writes(name)
         log.warn("databases", f"the deleted instance of {name} {predicate}, and {outcome}", db=name)
 
     def problems(self) -> list[Problem]:
-        """Name the deleted instances whose files have writes that their databases lack, until one is back or gone."""
+        """Name the deleted instances whose files may have writes that their databases lack, until they are gone."""
         records = self._state.records
-        tag = self._state.node_tag
         self._with_unsent_writes = {
             name for name in self._with_unsent_writes if records.has(name) and self._files.exist(name)
         }
-        return [
-            Problem(
-                "unsent-writes",
-                f"its deleted instance on node {tag} has writes that the members lack",
-                "Read them with `pynori export --folder`, or delete its folder. To get them back into the same "
-                f"multi-master database, run `{format_group_command('add-node', name, tag)}`.",
-                database=name,
-            )
-            for name in sorted(self._with_unsent_writes)
-            if not records.is_here(name)
-        ]
+        return [self._describe_unsent(name) for name in sorted(self._with_unsent_writes) if not records.is_here(name)]
+
+    def _describe_unsent(self, name: str) -> Problem:
+        tag = self._state.node_tag
+        text = f"the folder {self._files.path(name)} on node {tag} may have writes that the members lack"
+        choices = describe_choices(can_merge=self._files.can_merge(name))
+        advice = f"{choices} Then this gives the node an instance: {format_group_command('add-node', name, tag)}"
+        return Problem("unsent-writes", text, advice, database=name)
 
     # ------------------------------------------------------------ start and end of the server
 
@@ -412,13 +411,15 @@ class Instances:
         return [name for name in names if to_lower(name) not in self._databases.unloaded]
 
     def look_at_notes(self) -> None:
-        """Retry the updates of notes that failed because the cluster had no leader."""
+        """Retry the updates of notes that failed for lack of a leader, and the instances that waited for a choice."""
         if not self._state.leader_tag or self._databases.is_closing:
             return
         self._unfinished_keys = set(filter(self._is_due, self._unfinished_keys))
         for key in sorted({*self._state.files.noted_here(), *self._unfinished_keys}):
             if self._databases.has_turn(key):
                 continue
+            if self._files.may_accept_now(key):
+                self._databases.forget_failure(key)
             if self._is_due(key):
                 self._tasks.start(f"record of {key}", self.follow(key))
             elif self._databases.look_up(key)[0] is not None and self._state.files.is_unmade(key):

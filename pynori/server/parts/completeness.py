@@ -33,7 +33,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, Database
 from pynori.errors import PynoriError
 from pynori.replication.incoming import IncomingLink
-from pynori.replication.lineage import Lineage, Recovery, counts_of
+from pynori.replication.lineage import Lineage, counts_of
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
@@ -86,7 +86,6 @@ class Completeness:
         if joins_late and (position == _NEVER_WAITED or state.files.is_unmade(database.name)):
             self._is_late = True
             self._writes.start(f"late start of {database.name}", self._store(_WAITING))
-        self._was_late = self._is_late
 
     async def close(self) -> None:
         self._is_closed = True
@@ -102,11 +101,6 @@ class Completeness:
     def is_waiting(self) -> bool:
         """Whether this instance has joined late or is recovering, and has not caught up yet."""
         return self._is_late or self._lineage.is_recovering
-
-    @property
-    def has_waited(self) -> bool:
-        """Whether this instance has waited at any time since it was opened."""
-        return self._was_late or self._lineage.recovery is not Recovery.NOT_NEEDED
 
     @property
     def waits_only_for_absent_nodes(self) -> bool:

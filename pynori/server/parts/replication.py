@@ -128,11 +128,13 @@ class DatabaseReplication(Replication, Part):
                 link.reconnect("this instance opens the link again, because its hello is out of date")
 
     def _is_shut_out(self, hello: Mapping[str, Any]) -> bool:
-        """Return whether a sender has left the group, and this instance may have promised to take nothing from it."""
-        if self._is_strong:
-            return hello.get("kind") == INTERNAL
-        has_left = hello.get("kind") == INTERNAL and hello.get("node") not in self._topology.instances
-        return has_left and self.completeness.has_waited
+        """Return whether a sender has left the group. No tombstone is kept for it, so it must send nothing more."""
+        if hello.get("kind") != INTERNAL:
+            return False
+        node = str(hello.get("node"))
+        if self._is_strong or node not in self._topology.instances:
+            return True
+        return self._state.files.has_earlier_instance(self._database.name, node)
 
     def _follow_topology(self) -> None:
         """End the links of senders that are shut out. After the last one, tell `completeness` the topology."""

@@ -10,11 +10,16 @@ import asyncio
 import json
 import random
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pynori.cluster.model import topology
 from pynori.cluster.model.hand_over import Delete, Survey, Terms
+from pynori.errors import OperationFailed
+from pynori.letters import to_lower
+from pynori.server.databases.earlier_folders import MERGE
 from pynori.server.databases.removal import Removal
 from tests.robustness.simulation.clients import Write, body_of, numbers_of
 from tests.robustness.simulation.stories import Exchange, Response
@@ -36,6 +41,11 @@ COMMANDS = {
     "remove a paused instance": 4.0, "remove a busy instance": 3.0, "remove a busy node": 1.5,
     "remove a silent instance": 2.0, "remove a cut-off instance": 3.0, "remove a cut-off node": 1.5,
 }  # fmt: skip
+
+
+async def _create_file(path: Path) -> None:
+    with suppress(FileNotFoundError):  # The node has removed the folder meanwhile.
+        path.touch()
 
 
 class Operator:
@@ -281,6 +291,8 @@ class Operator:
             if tag in topology.drained(known) or group.is_drained(tag):
                 yield f"{tag} is drained", lambda tag=tag: self._undrain(asked, tag)
         for node in world.nodes:
+            if (request := self._missing_merge_request(node)) is not None:
+                yield f"{node.name} waits for a choice", partial(_create_file, request)
             if node.name not in self._unconfirmed:
                 continue
             if not node.is_member:
@@ -288,6 +300,19 @@ class Operator:
             elif node.tag not in group.instances:
                 add = lambda tag=node.tag: self._of_database(asked, "PUT", "node", node=tag)  # noqa: E731
                 yield f"{node.name} keeps unsent writes", add
+
+    def _missing_merge_request(self, node: Node) -> Path | None:
+        """Return the file that has a node merge a folder for which it refuses, or would refuse, an instance."""
+        name = self._world.db
+        if node.server is None or not node.is_member or not node.server.state.records.has(name):
+            return None
+        state, databases = node.server.state, node.server.databases
+        is_refused = state.files.is_unmade(name) and isinstance(databases.look_up(to_lower(name))[1], OperationFailed)
+        is_wanted_back = node.name in self._unconfirmed and not state.records.is_here(name)
+        folder = databases.files.path(name)
+        if folder is None or not folder.exists() or (folder / MERGE).exists():
+            return None
+        return folder / MERGE if is_refused or is_wanted_back else None
 
     def undone(self) -> list[str]:
         """Return what the operator has yet to undo."""

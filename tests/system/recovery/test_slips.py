@@ -163,8 +163,10 @@ def test_the_files_of_a_silent_node_keep_its_writes(tmp_path, monkeypatch):
         await c.stop()
         await c.start()
         assert "unsent-writes" in keys_of_problems(c)
+        assert "empty file `merge`" in await command(a, "database", "add-node", "db", "C", code=1)
+        assert not stored(b, "own")
+        (c.server.databases.files.path("db") / "merge").touch()
         await command(a, "database", "add-node", "db", "C")
-        # B alone proves no reopening: C may have sent the write at its first start, before it learnt of its removal.
         await until(lambda: stored(b, "own") and stored(c, "own") and "unsent-writes" not in keys_of_problems(c), 60)
         assert not c.server.databases.files.has_unsent_writes("db")
 
