@@ -49,6 +49,7 @@ def check_membership(view: View, change: MembershipChange) -> None:
 
     A removal or demotion must still satisfy its `topology.Guard`.
     """
+    topology.check_role_change(view.get(*topology.KEY), change)
     if (guarded := topology.guard_of(change)) is not None:
         tag, leaves, guard = guarded
         removals.check_majority(view.get(*topology.KEY), tag, guard.live)

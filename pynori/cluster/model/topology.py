@@ -20,7 +20,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.raft.membership import ChangeKind, MembershipChange, NodeChange
-from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed
 from pynori.protocol.fields import reformed_id
 from pynori.protocol.hello import PROTOCOL
 
@@ -55,6 +55,7 @@ class _Context(msgspec.Struct, omit_defaults=True):
     leaves_groups: bool = False  # a leaving node's instances are removed too
     guard: Guard | None = None  # of a removal or a demotion
     protocol: int = 0  # of the proposer
+    changes_role: bool = False  # The node has to be in the cluster still.
 
 
 def first(tag: str, node_id: int, url: str) -> dict[str, Any]:
@@ -107,11 +108,31 @@ def check_tag(tag: str) -> str:
     return tag
 
 
-def addition(tag: str, node_id: int, url: str, role: str, guard: Guard | None = None) -> MembershipChange:
-    """The change by which a node joins, or gets another role or address."""
+def addition(tag: str, node_id: int, url: str, role: str) -> MembershipChange:
+    """The change by which a node joins."""
+    return _giving_role(node_id, role, _Context(tag, {"id": node_id, "url": url, "role": role}, protocol=PROTOCOL))
+
+
+def role_change(tag: str, node: Node, role: str, guard: Guard | None = None) -> MembershipChange:
+    """Return the change by which a node of the cluster gets another role."""
+    changed_node = {"id": node["id"], "url": node["url"], "role": role}
+    return _giving_role(
+        node["id"], role, _Context(tag, changed_node, guard=guard, protocol=PROTOCOL, changes_role=True)
+    )
+
+
+def _giving_role(node_id: int, role: str, context: _Context) -> MembershipChange:
     kind = ChangeKind.ADD_VOTER if role == MEMBER else ChangeKind.ADD_LEARNER
-    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard, protocol=PROTOCOL)
     return MembershipChange((NodeChange(kind, node_id),), context=msgspec.json.encode(context))
+
+
+def check_role_change(topology: Mapping[str, Any], change: MembershipChange) -> None:
+    """Raise OperationFailed if a change gives a role to a node that has left, since it would add that node again."""
+    context = msgspec.json.decode(change.context, type=_Context) if change.context else None
+    if context is None or context.node is None or not context.changes_role:
+        return
+    if tag_of(topology, context.node["id"]) != context.tag:
+        raise OperationFailed(f"node {context.tag} has left the cluster")
 
 
 def removal(tag: str, node_id: int, guard: Guard | None = None) -> MembershipChange:

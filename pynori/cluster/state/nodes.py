@@ -240,10 +240,17 @@ class Nodes:
             await roll_call.prove_majority(tag)
             guard = topology.Guard(roll_call.live)
         final_roles = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
+        change = topology.role_change(tag, node, role, guard)
+
+        def check() -> None:
+            topology.check_role_change(self._state.topology, change)
+            if guard is not None:
+                removals.check_majority(self._state.topology, tag, guard.live)
+
         await self._change(
-            topology.addition(tag, node["id"], node["url"], role, guard),
+            change,
             lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in final_roles,
-            lambda: None if guard is None else removals.check_majority(self._state.topology, tag, guard.live),
+            check,
         )
 
     async def preview_demotion(self, tag: str) -> None:
@@ -357,7 +364,7 @@ class Nodes:
             if behind is None or behind > limits.PROMOTION_ENTRIES_MAX:
                 continue
             try:
-                state.driver.propose_change(topology.addition(tag, node["id"], node["url"], topology.MEMBER))
+                state.driver.propose_change(topology.role_change(tag, node, topology.MEMBER))
             except PynoriError as error:
                 log.warn("cluster", f"node {tag} cannot be promoted now: {error}")
             return

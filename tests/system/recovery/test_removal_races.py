@@ -237,3 +237,19 @@ def test_a_node_that_was_removed_before_really_leaves_its_next_cluster(tmp_path)
         await until(lambda: list(topology.urls(new.state.topology).values()) == [new.server.url])
 
     run(tmp_path, steps)
+
+
+def test_a_demotion_that_is_overtaken_by_a_removal_does_not_add_the_node_again(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await make_leader(a, [b, c])
+        guard = topology.Guard(["A", "B", "C"])
+        demotion = topology.role_change("C", topology.nodes(a.state.topology)["C"], topology.WATCHER, guard)
+        await a.server.nodes.remove("C")
+        index = a.state.raft_index
+        a.state.driver.propose_change(demotion)
+        await create(a, "AB")
+        assert a.state.raft_index >= index + 2
+        assert sorted(topology.nodes(a.state.topology)) == ["A", "B"] and len(a.state.driver.membership.members()) == 2
+
+    run(tmp_path, steps)
