@@ -7,7 +7,7 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.commands import kept_files
-from pynori.cluster.model import database_topology
+from pynori.cluster.model import change_vectors, database_topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.errors import OperationFailed, Unavailable
 from pynori.replication.outgoing import INTERNAL
@@ -21,6 +21,15 @@ from tests.system.recovery.test_together import DB, command, create, stored
 from tests.waiting import until
 
 
+async def cut_off(a, c, monkeypatch):
+    """End the reports and the links of node C, at a time when node A has all that C has reported."""
+    monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+    here, there = (node.server.databases.find("db").database for node in (a, c))
+    reported = change_vectors.read(there.change_vector)
+    await until(lambda: change_vectors.covers(change_vectors.read(here.change_vector), reported))
+    await c.server.databases.find("db").replication.close()
+
+
 async def remove_silent_node(cluster, monkeypatch, *, has_unsent_write=True):
     """Remove the instance of node C with its files kept while it is down. Return the nodes A and C, and its folder."""
     a, _, c = await cluster.of(3)
@@ -28,8 +37,7 @@ async def remove_silent_node(cluster, monkeypatch, *, has_unsent_write=True):
     await ask(a, "PUT", f"{DB}/docs?id=shared", {}, 201)
     await until(lambda: stored(c, "shared") and "C" in a.state.records.topology("db").members)
     folder = c.server.databases.files.path("db")
-    monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
-    await c.server.databases.find("db").replication.close()
+    await cut_off(a, c, monkeypatch)
     if has_unsent_write:
         await ask(c, "PUT", f"{DB}/docs?id=own", {}, 201)
     await c.stop()
@@ -122,8 +130,7 @@ def test_rows_that_a_cluster_wide_deletion_has_derived_do_not_get_an_outdated_fo
         await ask(a, "PUT", f"{DB}/attachments?id=d&name=f", {}, 201)
         await ask(a, "POST", f"{DB}/bulk_docs", cluster_wide({"Type": "PUT", "Id": "gone", "Document": {}}), 201)
         await until(lambda: stored(c, "d") and stored(c, "gone") and "C" in a.state.records.topology("db").members)
-        monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
-        await c.server.databases.find("db").replication.close()
+        await cut_off(a, c, monkeypatch)
         await ask(a, "POST", f"{DB}/bulk_docs", cluster_wide({"Type": "DELETE", "Id": "d"}), 201)
         await until(lambda: not stored(c, "d"))
         await c.stop()
@@ -137,8 +144,34 @@ def test_rows_that_a_cluster_wide_deletion_has_derived_do_not_get_an_outdated_fo
     run(tmp_path, steps)
 
 
-@pytest.mark.parametrize("has_unsent_write", [True, False])
-def test_the_folder_of_a_node_that_has_left_the_cluster_is_not_merged_unasked(tmp_path, monkeypatch, has_unsent_write):
+def test_the_folder_of_an_addition_that_the_cluster_has_not_heard_of_is_not_that_of_the_next(tmp_path, monkeypatch):
+    async def fail(name):
+        raise Unavailable("there is no leader")
+
+    async def steps(cluster):
+        a, c, _ = await remove_silent_node(cluster, monkeypatch, has_unsent_write=False)
+        await start_again(a, c)
+        monkeypatch.setattr(c.state.files, "made", fail)
+        monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+        await a.state.records.change_topology("db", lambda topology: database_topology.add(topology, "C", None))
+        await until(lambda: stored(c, "shared"))
+        await c.server.databases.find("db").replication.close()
+        await ask(c, "PUT", f"{DB}/docs?id=own", {}, 201)
+        await c.stop()
+        await command(a, "database", "remove-node", "db", "C", "--keep-files")
+        await command(a, "database", "add-node", "db", "C")
+        await start_again(a, c)
+        await until(lambda: "may have writes" in refusal_on(c))
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(("has_unsent_write", "is_marked"), [(True, True), (True, False), (False, False)])
+def test_the_folder_of_a_node_that_has_left_the_cluster_is_not_merged_unasked(
+    tmp_path, monkeypatch, has_unsent_write, is_marked
+):
+    """Earlier releases have left no marks, and a full disk takes none."""
+
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch, has_unsent_write=has_unsent_write)
         await a.server.nodes.remove("C")
@@ -148,6 +181,9 @@ def test_the_folder_of_a_node_that_has_left_the_cluster_is_not_merged_unasked(tm
         await until(
             lambda: not c.state._is_moving and not c.state.driver.is_busy and not c.server.databases.has_turn("db")
         )
+        if not is_marked:
+            for mark in (folder / "left-over", *folder.glob("unsent"), *folder.glob("owner.*")):
+                mark.unlink()
         await a.server.nodes.add(c.server.url)
         await until(lambda: c.state.records.has("db") and a.server.sharding.network.is_reachable("C"))
         if has_unsent_write:

@@ -200,7 +200,7 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
     check_nodes(view, added)
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
     if added:
-        instance_files.note_unmade(view, record, added)
+        instance_files.note_added(view, record, added, index)
     released = indexes.release_nodes(record, changed.members, index)
     view.put_record(with_stamped(released, changed, index), index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))

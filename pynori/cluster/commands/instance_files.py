@@ -22,6 +22,11 @@ def unmade(note: Mapping[str, Any] | None) -> list[str]:
     return [] if note is None else list(note["nodes"])
 
 
+def additions(note: Mapping[str, Any] | None) -> dict[str, int]:
+    """Return those nodes of `unmade` that were added to an existing database, each with the raft index of that."""
+    return {} if note is None else dict(note.get("added", {}))
+
+
 def unremoved(note: Mapping[str, Any] | None) -> dict[str, int]:
     """Return the nodes that still have to remove files, each with the raft index of the deletion.
 
@@ -56,17 +61,23 @@ def instance_removed(view: View, fields: Fields, index: int) -> None:
 # ---------------------------------------------------------------- for other commands
 
 
-def note_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
-    """Add nodes to those that have to create files for a database."""
+def note_added(view: View, record: Mapping[str, Any], nodes: list[str], index: int) -> None:
+    """Add nodes to those that have to create files for an existing database."""
     key = to_lower(record["DatabaseName"])
-    view.put("creating", key, {"nodes": [*unmade(view.get("creating", key)), *nodes]})
+    note = view.get("creating", key)
+    view.put(
+        "creating", key, {"nodes": [*unmade(note), *nodes], "added": additions(note) | dict.fromkeys(nodes, index)}
+    )
 
 
 def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Remove nodes from those that have to create files for a database."""
     key = to_lower(record["DatabaseName"])
-    remaining = [tag for tag in unmade(view.get("creating", key)) if tag not in nodes]
-    if remaining:
+    note = view.get("creating", key)
+    remaining = [tag for tag in unmade(note) if tag not in nodes]
+    if added := {tag: index for tag, index in additions(note).items() if tag in remaining}:
+        view.put("creating", key, {"nodes": remaining, "added": added})
+    elif remaining:
         view.put("creating", key, {"nodes": remaining})
     else:
         view.delete("creating", key)

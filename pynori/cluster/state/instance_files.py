@@ -27,6 +27,12 @@ class InstanceFiles:
         """Whether the new instance on this node has no files yet."""
         return self._replica.node_tag in self.unmade_on(name)
 
+    def addition(self, name: str) -> int | None:
+        """Return the raft index that has added the unmade instance on this node to its database, or None."""
+        return instance_files.additions(self._replica.tables["creating"].get(to_lower(name))).get(
+            self._replica.node_tag
+        )
+
     async def made(self, name: str) -> None:
         """Tell the cluster that this node has created the files of its new instance."""
         group = records.group_id(self._replica.record(name))
@@ -70,8 +76,7 @@ class InstanceFiles:
 
     def has_earlier_instance(self, name: str, tag: str) -> bool:
         """Return whether a node was added to a database again, and may still run the instance that it had before."""
-        is_unmade = tag in instance_files.unmade(self._replica.tables["creating"].get(to_lower(name)))
-        return is_unmade and (tag in self.deletions(name) or tag in self.kept_on(name))
+        return tag in self.unmade_on(name) and (tag in self.deletions(name) or tag in self.kept_on(name))
 
     def outdated_on(self, name: str) -> set[str]:
         """Return those nodes of `kept_on` whose files a database of that name has gone on without."""

@@ -55,7 +55,7 @@ from pynori.upgrade.steps import run_steps
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance, which may have unsent writes.
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
-_REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
+_ADDED = "added."  # Before a raft index, an empty file in the folder of the instance which that entry has added.
 _TOMBSTONE_HOLDER = "closed files"
 _CLUSTER_TAGS = ("RAFT:", "TRXN:")  # of the entries that a cluster-wide transaction adds to a change vector
 _HEADS_PER_READ = 1_024
@@ -166,7 +166,7 @@ class DatabaseFiles:
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
-        successor_mark = await self._make_room(name, path) if may_make and path is not None else None
+        addition_mark = await self._make_room(name, path) if may_make and path is not None else None
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
         if path is not None and (filesystem.exists(path) or not may_create):
@@ -178,8 +178,8 @@ class DatabaseFiles:
                 await begin_recovery(database)
             if path is not None:
                 await self.copies.mark(name, group, path)
-            if successor_mark is not None:
-                await asyncio.to_thread(_create_mark, successor_mark)
+            if addition_mark is not None:
+                await asyncio.to_thread(_create_mark, addition_mark)
         except BaseException:
             await database.close()
             raise
@@ -190,7 +190,7 @@ class DatabaseFiles:
 
         Returns the mark that a newly made folder needs, if any.
         """
-        mark = self._successor_mark(name, path)
+        mark = self._addition_mark(name, path)
         self._refused_keys.add(to_lower(name))
         is_in_the_way = await self.must_put_aside(name)
         self._refused_keys.discard(to_lower(name))
@@ -201,16 +201,24 @@ class DatabaseFiles:
             await asyncio.to_thread(_create_mark, mark)
         return mark
 
-    def _successor_mark(self, name: str, path: Path) -> Path | None:
-        """Return the file that tells an added instance's folder from kept files, until the cluster has heard of it."""
-        deletion = self._state.files.kept_on(name).get(self._state.node_tag)
-        return None if deletion is None else path / f"{_REPLACES}{abs(deletion)}"
+    def _addition_mark(self, name: str, path: Path) -> Path | None:
+        """Return the file that tells an added instance's folder from an earlier one, until the cluster has heard of it.
+
+        A strong instance needs one only beside kept files, since it never serves what it finds.
+        """
+        index = self._state.files.addition(name)
+        if self._is_kept(name):
+            return path / f"{_ADDED}{index or 0}"  # Earlier releases have not noted the index.
+        return None if index is None or self.copies.is_strong(name) else path / f"{_ADDED}{index}"
+
+    def _is_kept(self, name: str) -> bool:
+        return self._state.node_tag in self._state.files.kept_on(name)
 
     def awaits_decision(self, name: str) -> bool:
-        """Return whether an added instance has yet to decide what becomes of the kept folder of an earlier one."""
+        """Return whether an added instance has yet to decide what becomes of the folder of an earlier one."""
         if not self._state.files.is_unmade(name) or (path := self.path(name)) is None:
             return False
-        mark = self._successor_mark(name, path)
+        mark = self._addition_mark(name, path)
         return mark is not None and not filesystem.exists(mark)
 
     def may_accept_now(self, key: str) -> bool:
@@ -231,15 +239,14 @@ class DatabaseFiles:
         """Return whether a new instance of a closed database would rename its folder. Raises OperationFailed."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
             return False
-        mark = self._successor_mark(name, path)
         is_own = self._is_own(name)
-        is_successor = mark is not None and filesystem.exists(mark) and not self.is_left_over(name)
+        is_earlier = self._is_of_earlier_instance(name)
         folder = EarlierFolder(
             path,
             self._state.node_tag,
             is_foreign=not is_own and self._is_in_the_way(name),
-            is_outdated=(mark is not None and not is_successor) or (is_own and self._was_left_behind(name)),
-            may_have_unsent_writes=is_own and not is_successor and await self._may_have_unsent_writes(name),
+            is_outdated=is_earlier,
+            may_have_unsent_writes=is_earlier and is_own and await self._may_have_unsent_writes(name),
             can_merge=self.can_merge(name),
             is_merge_wanted=self._is_merge_wanted(name),
         )
@@ -259,13 +266,19 @@ class DatabaseFiles:
         group = self._state.records.group_id(name)
         return is_owner(path, group) or read_mark(path).group == group
 
-    def _was_left_behind(self, name: str) -> bool:
-        """Return whether a folder is left over, and a multi-master database has instances on other nodes.
+    def _is_of_earlier_instance(self, name: str) -> bool:
+        """Return whether a deletion has kept a folder, or it has served its database before this node was added again.
 
-        A strong instance takes a copy in any case, and keeps the earlier files if they may have more.
+        Only the mark of the present addition proves the opposite, because any other mark or note may be missing.
         """
-        has_siblings = bool(set(self._state.records.instances(name)) - {self._state.node_tag})
-        return has_siblings and self.is_left_over(name) and self.can_merge(name)
+        if self._state.records.is_here(name) and not self.awaits_decision(name) and not self.is_left_over(name):
+            return False
+        if self._is_kept(name):
+            return True
+        if self._state.records.instances(name) == [self._state.node_tag]:
+            return False
+        # A strong instance takes a copy in any case, and keeps the earlier files if they may have more.
+        return self._is_own(name) and (self.can_merge(name) or self.has_unsent_writes(name))
 
     async def _may_have_unsent_writes(self, name: str) -> bool:
         """Return False only if the members are known to have all writes in the folder, or those were given up."""
@@ -273,17 +286,15 @@ class DatabaseFiles:
         self._uncompared_keys.discard(key)
         if self.has_unsent_writes(name):
             return True
-        files = self._state.files
-        covered = files.kept_covered(name)
+        covered = self._state.files.kept_covered(name)
         # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
-        is_unnoted = files.kept_on(name).get(self._state.node_tag, 0) > 0
-        if covered is None and not (is_unnoted or self._was_left_behind(name)):
+        if covered is None and self._state.files.kept_on(name).get(self._state.node_tag, 0) < 0:
             return False
         if covered is None and self.can_merge(name):
             assert self.ask_members is not None
             if (covered := await self.ask_members(name)) is None:
                 self._uncompared_keys.add(key)
-        return covered is None or await self.has_more(name, covered) is not False
+        return await self.has_more(name, covered or "") is not False
 
     async def has_kept_writes(self, name: str) -> bool:
         """Return whether the kept folder of a removed instance has items beyond what the members had at the removal."""

@@ -36,8 +36,7 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
     except PynoriError as error:
         if not (records.has(name) and records.is_here(name)):  # the supervisor or another repair may have been first
             advice = f"Run: {format_group_command('add-node', name, tag)}"
-            raise OperationFailed(
-                f"the files are gone, but the copy has not begun: {error.message}. {advice}"
-            ) from None
+            cause = error.message.rstrip(".")
+            raise OperationFailed(f"the instance is removed, but the copy has not begun: {cause}. {advice}") from None
     group_topology = records.topology(name)
     return group_topology.mentor(tag) or sound_members[0], loss

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 # These parts of error messages are legitimate when nodes are cut off, crash and are removed.
 EXPECTED = (
     "may have unsent writes, so its files stay",  # an instance that was deleted while it had more
+    "may have writes that the members lack",  # its folder, until the operator has chosen
     "cannot be applied: the cluster",  # a transaction, while there is no leader
     "another cluster counts this node as a member",  # an emptied node; any other one would keep it as a problem
     "databases refuse documents: the disk of",
