@@ -1,11 +1,14 @@
 """A kept folder with acknowledged writes that the members lack is never put aside, and none is merged unasked."""
 
+import asyncio
 import shutil
 from operator import attrgetter
 
 import pytest
+from click.testing import CliRunner
 
 from pynori import limits
+from pynori.cli.main import cli
 from pynori.cluster.commands import kept_files
 from pynori.cluster.model import change_vectors, database_topology
 from pynori.cluster.model.hand_over import Delete, Terms
@@ -355,5 +358,28 @@ def test_a_node_that_is_removed_and_added_while_it_has_the_files_open_puts_them_
             assert c.server.databases.look_up("db")[0] is opened
         await until(lambda: not a.state.files.kept_on("db") and stored(c, "shared"))
         assert len(folders_put_aside(folder)) == 1 and c.server.databases.find("db").database.id != opened.database.id
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_forced_removal_erases_no_write_that_the_instance_takes_afterwards(tmp_path, is_running):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await until(lambda: "C" in a.state.records.topology("db").members and c.server.databases.look_up("db")[0])
+        folder = c.server.databases.files.path("db")
+        database = c.server.databases.find("db").database
+        await command(a, "database", "pause-replication", "db")
+        await database.put("given up", b"{}")
+        silent = frozenset() if is_running else frozenset("C")
+        async with c.server.databases.turn("db"):  # The node cannot close its instance meanwhile.
+            await a.server.databases.removal.remove("db", "C", Terms(force=True), silent)
+            await database.put("later", b"{}")
+        await until(lambda: not a.state.files.deletions("db"))
+        (aside,) = folders_put_aside(folder)
+        assert f"old-files/{aside.name}" in keys_of_problems(c) and not folder.exists()
+        exported = await asyncio.to_thread(CliRunner().invoke, cli, ["export", "--folder", str(aside)])
+        assert '"later"' in exported.output
 
     run(tmp_path, steps)

@@ -84,7 +84,13 @@ def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> No
 
 
 def note_unremoved(
-    view: View, record: Mapping[str, Any], nodes: Iterable[str], index: int, covered: Mapping[str, str]
+    view: View,
+    record: Mapping[str, Any],
+    nodes: Iterable[str],
+    index: int,
+    covered: Mapping[str, str],
+    *,
+    is_forced: bool = False,
 ) -> None:
     """Add nodes to those that have to remove the files of a database.
 
@@ -103,6 +109,9 @@ def note_unremoved(
     folders = dict.fromkeys(deletions, record["DatabaseName"]) | {tag: folder_of(note, tag) for tag in unremoved(note)}
     if other_spellings := {tag: name for tag, name in folders.items() if name != note["name"]}:
         new_note["folders"] = other_spellings
+    forced = [tag for tag in note.get("forced", ()) if tag not in deletions]
+    if forced := [*forced, *(covered if is_forced else ())]:
+        new_note["forced"] = forced
     if is_strong(record):
         new_note["strong"] = index
     view.put("deleting", key, new_note)

@@ -28,6 +28,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     - expected_index: the stamp of the topology under which the two were compared.
     - hard: whether the files are removed. If `covered` is a change vector, they are removed only if they hold nothing
       beyond it. Kept files that hold more have unsent writes.
+    - is_forced, which may be missing: whether files that hold more are renamed, so that they block no new instance.
     - notes_kept_files, which may be missing: whether the state remembers files that are not removed.
     - shrinks: whether the replication factor is lowered.
     - reason and at: for the list of decisions that operators see.
@@ -43,7 +44,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     databases.put_topology(view, record, changed, index)
     if fields["hard"]:
         covered = {} if fields["covered"] is None else {tag: fields["covered"]}
-        instance_files.note_unremoved(view, record, [tag], index, covered)
+        instance_files.note_unremoved(view, record, [tag], index, covered, is_forced=bool(fields.get("is_forced")))
     elif fields.get("notes_kept_files"):
         kept_files.note(view, record, [tag], index, is_partial=True)
         kept_files.note_covered(view, record, tag, fields["covered"])

@@ -53,7 +53,7 @@ class Terms:
 
     keeps_files: bool = False
     keeps_factor: bool = False
-    force: bool = False  # writes that no other member has are given up
+    force: bool = False  # the database does without the writes that no other member has
     is_lost: bool = False  # an operator has said that its node is gone for good
     with_others: frozenset[str] = frozenset()  # nodes whose instances go too, and so cannot be keepers
 
@@ -181,7 +181,9 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
         return _beside_incomplete_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
         keeper = min(complete, key=survey.is_in_doubt)
-        covered = "" if survey.is_in_doubt(keeper) else None
+        covered = survey.vector(keeper)  # The instance may take writes until it hears of its removal.
+        if survey.is_strong:
+            covered = "" if survey.is_in_doubt(keeper) else None
         return Delete(keeper, covered, f"the writes to {survey.title} that only node {tag} has")
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
@@ -268,7 +270,10 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
         return _without_strong_hand_over(survey, tag, terms, keeper, complete)
     loss = f"any writes to {name} that node {tag} has not sent"
     if deletes_blindly:
-        return Delete(keeper, None, loss)
+        # Unless the instance cannot be opened, it may take writes until it hears of its removal.
+        report = survey.reports.get(tag)
+        is_unreadable = report is not None and report.vector is None and not report.is_opening
+        return Delete(keeper, None if is_unreadable else survey.vector(keeper) or "", loss)
     state = "cannot read its instance" if tag in survey.reports else "does not respond"
     are_unfilled = sound == holders and not complete
     if not terms.force and are_unfilled and tag not in topology.promotables:

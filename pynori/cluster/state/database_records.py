@@ -248,6 +248,7 @@ class DatabaseRecords:
             "hard": not terms.keeps_files,
             "notes_kept_files": terms.keeps_files,
             "covered": None if is_settled else step.covered,
+            "is_forced": terms.force,
             "shrinks": not terms.keeps_factor,
             "reason": reason,
             "at": at,

@@ -60,6 +60,11 @@ class InstanceFiles:
         found: str | None = note.get("covered", {}).get(self._replica.node_tag)
         return found
 
+    def is_forced(self, name: str) -> bool:
+        """Return whether an operator has given up the unsent writes of the instance that was deleted here."""
+        note = self._replica.tables["deleting"].get(to_lower(name)) or {}
+        return self._replica.node_tag in note.get("forced", ())
+
     async def removed(self, name: str) -> None:
         """Tell the cluster that this node has removed the files of its deleted instance."""
         tag = self._replica.node_tag

@@ -9,7 +9,7 @@ Two rules hold, whoever has added the instance, once the node has closed an earl
    remembers, and change vectors cannot tell a client's write from a row that the instance has derived.
 
 So an error in favour of unsent writes costs only a refusal. Writes count as given up if their whole database was
-deleted, or if an operator has forced their loss.
+deleted. A forced removal renames the folder instead of erasing it, since the instance may have taken later writes.
 """
 
 from __future__ import annotations

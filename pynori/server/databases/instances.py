@@ -75,6 +75,7 @@ class Instances:
                 instance.follow()
         for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated
             if table == "records":
+                self._note_unsent_mark(key)
                 opened, _ = self._databases.look_up(key)
                 if opened is not None:
                     opened.follow()
@@ -89,6 +90,14 @@ class Instances:
                 self._apply_transactions(key)
             elif table == "cluster" and key.startswith(kept_files.COVERED_PREFIX):
                 self._start_check_of_kept(key.removeprefix(kept_files.COVERED_PREFIX))
+
+    def _note_unsent_mark(self, key: str) -> None:
+        """Report a marked folder again if its database is back, as after this node has left and joined its cluster."""
+        if self._is_absent(key):
+            name = self._state.records.shared(key)["DatabaseName"]
+            with contextlib.suppress(OSError):  # Nothing may keep this node from following the cluster's state.
+                if self._files.has_unsent_writes(name):
+                    self._with_unsent_writes.add(name)
 
     def _start_check_of_kept(self, name: str) -> None:
         """Look for unsent writes in the kept files of an instance that was removed without a hand-over."""
@@ -322,6 +331,8 @@ class Instances:
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
             await self._put_aside(name, "cannot be read")
+        elif self._state.files.is_forced(name):
+            await self._put_aside(name, "may have writes that were given up, or were made after its removal")
         elif has_more is None:
             await self._put_aside(name, "may have forced revisions or cluster-wide writes that the others lack")
         else:
