@@ -383,3 +383,33 @@ def test_a_forced_removal_erases_no_write_that_the_instance_takes_afterwards(tmp
         assert '"later"' in exported.output
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("subcommand", ["remove-node", "repair"])
+def test_force_does_not_erase_a_folder_for_which_the_instance_was_refused(tmp_path, monkeypatch, subcommand):
+    async def steps(cluster):
+        a, c, folder = await remove_silent_node(cluster, monkeypatch)
+        await command(a, "database", "add-node", "db", "C")
+        await start_again(a, c)
+        await until(lambda: "may have writes" in refusal_on(c))
+        await command(a, "database", subcommand, "db", "C", "--force")
+        await until(lambda: folders_put_aside(folder))
+        assert not stored(a, "own")
+
+    run(tmp_path, steps)
+
+
+def test_a_late_report_of_made_files_does_not_stand_for_a_later_addition(tmp_path):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "A")
+        await c.stop()
+        await command(a, "database", "add-node", "db", "C")
+        first_addition = a.state.tables["creating"]["db"]["added"]["C"]
+        await command(a, "database", "remove-node", "db", "C")
+        await command(a, "database", "add-node", "db", "C")
+        fields = {"name": "db", "group": a.state.records.group_id("db"), "node": "C", "addition": first_addition}
+        await a.state.driver.propose("database.created", fields, 2)
+        assert a.state.files.unmade_on("db") == ["C"]
+
+    run(tmp_path, steps)

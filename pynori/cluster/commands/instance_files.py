@@ -44,9 +44,15 @@ def folder_of(note: Mapping[str, Any], tag: str) -> str:
 
 
 def instance_made(view: View, fields: Fields, index: int) -> None:
-    """Record that a node has created the files of its new instance. fields: name, group, node."""
-    record = view.get("records", to_lower(fields["name"]))
-    if record is not None and group_id(record) == fields["group"]:
+    """Record that a node has created the files of its new instance.
+
+    fields: name, group, node; addition, which may be missing: the node's entry in `additions` when it made them, or
+    None. A late command must not stand for a later addition.
+    """
+    key = to_lower(fields["name"])
+    record = view.get("records", key)
+    addition = additions(view.get("creating", key)).get(fields["node"])
+    if record is not None and group_id(record) == fields["group"] and fields.get("addition", addition) == addition:
         forget_unmade(view, record, [fields["node"]])
         kept_files.forget(view, record["DatabaseName"], [fields["node"]])
 

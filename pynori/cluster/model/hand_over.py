@@ -270,10 +270,9 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
         return _without_strong_hand_over(survey, tag, terms, keeper, complete)
     loss = f"any writes to {name} that node {tag} has not sent"
     if deletes_blindly:
-        # Unless the instance cannot be opened, it may take writes until it hears of its removal.
-        report = survey.reports.get(tag)
-        is_unreadable = report is not None and report.vector is None and not report.is_opening
-        return Delete(keeper, None if is_unreadable else survey.vector(keeper) or "", loss)
+        # The instance may take writes until it hears of its removal, so only its own node can tell what it has.
+        keeper_vector = survey.vector(keeper) or ""
+        return Delete(keeper, keeper_vector, loss)
     state = "cannot read its instance" if tag in survey.reports else "does not respond"
     are_unfilled = sound == holders and not complete
     if not terms.force and are_unfilled and tag not in topology.promotables:

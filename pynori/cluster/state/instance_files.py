@@ -36,7 +36,7 @@ class InstanceFiles:
     async def made(self, name: str) -> None:
         """Tell the cluster that this node has created the files of its new instance."""
         group = records.group_id(self._replica.record(name))
-        fields = {"name": name, "group": group, "node": self._replica.node_tag}
+        fields = {"name": name, "group": group, "node": self._replica.node_tag, "addition": self.addition(name)}
         await self._replica.driver.propose("database.created", fields, 2)
 
     # ------------------------------------------------------------ to remove

@@ -59,6 +59,7 @@ _ADDED = "added."  # Before a raft index, an empty file in the folder of the ins
 _TOMBSTONE_HOLDER = "closed files"
 _CLUSTER_TAGS = ("RAFT:", "TRXN:")  # of the entries that a cluster-wide transaction adds to a change vector
 _HEADS_PER_READ = 1_024
+_COMPARISON_RETRY_MS = 10_000  # Each try opens the files and logs an error.
 
 type KeptStanding = tuple[str, int, int]  # a folder's change vector, epoch and position
 
@@ -81,7 +82,8 @@ class DatabaseFiles:
         # This returns the change vector of a complete member of a database, or None. It is set before any is opened.
         self.ask_members: Callable[[str], Awaitable[str | None]] | None = None
         self._refused_keys: set[str] = set()  # lower-case names of the instances that a folder keeps from being made
-        self._uncompared_keys: set[str] = set()  # those of them for which no member has told its change vector
+        # For those of them for which no member has told its change vector: the monotonic time of the next try.
+        self._retries_ms: dict[str, float] = {}
         state.before_leaving = self._mark_as_left_over
         state.recovery.only_copies.on_old_files = self._mark_unused_as_left_over
 
@@ -229,7 +231,7 @@ class DatabaseFiles:
         name = records.shared(key)["DatabaseName"]
         if not self.exist(name) or (self._is_merge_wanted(name) and self.can_merge(name)):
             return True
-        return key in self._uncompared_keys and not set(records.topology(key).members) <= set(self._state.away())
+        return key in self._retries_ms and self._retries_ms[key] <= self._clock.monotonic_ms()
 
     def _is_merge_wanted(self, name: str) -> bool:
         path = self.path(name)
@@ -283,7 +285,7 @@ class DatabaseFiles:
     async def _may_have_unsent_writes(self, name: str) -> bool:
         """Return False only if the members are known to have all writes in the folder, or those were given up."""
         key = to_lower(name)
-        self._uncompared_keys.discard(key)
+        self._retries_ms.pop(key, None)
         if self.has_unsent_writes(name):
             return True
         covered = self._state.files.kept_covered(name)
@@ -293,7 +295,7 @@ class DatabaseFiles:
         if covered is None and self.can_merge(name):
             assert self.ask_members is not None
             if (covered := await self.ask_members(name)) is None:
-                self._uncompared_keys.add(key)
+                self._retries_ms[key] = self._clock.monotonic_ms() + _COMPARISON_RETRY_MS
         return await self.has_more(name, covered or "") is not False
 
     async def has_kept_writes(self, name: str) -> bool:

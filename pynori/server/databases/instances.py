@@ -301,7 +301,11 @@ class Instances:
     async def _note_creation(self, name: str) -> None:
         with contextlib.suppress(Unavailable, RequestTimeout):
             async with self._databases.turn(name):  # so that one is on its way at a time
-                if self._state.records.has(name) and self._state.files.is_unmade(name):
+                if not self._state.records.has(name) or not self._state.files.is_unmade(name):
+                    return
+                folder_name = self._state.records.shared(name)["DatabaseName"]
+                # The open instance may be an earlier one, if this node has been removed and added again since.
+                if self._state.files.deleted_here(name) is None and not self._files.awaits_decision(folder_name):
                     await self._state.files.made(name)
 
     async def finish_deletion(self, key: str, database: Database | None = None) -> None:
