@@ -12,7 +12,7 @@ from pynori.cli.main import cli
 from pynori.cluster.commands import kept_files
 from pynori.cluster.model import change_vectors, database_topology
 from pynori.cluster.model.hand_over import Delete, Terms
-from pynori.errors import OperationFailed, Unavailable
+from pynori.errors import DatabaseNotRelevant, OperationFailed, Unavailable
 from pynori.replication.outgoing import INTERNAL
 from pynori.server.databases import files
 from pynori.server.parts.replication import NOT_IN_GROUP
@@ -411,5 +411,22 @@ def test_a_late_report_of_made_files_does_not_stand_for_a_later_addition(tmp_pat
         fields = {"name": "db", "group": a.state.records.group_id("db"), "node": "C", "addition": first_addition}
         await a.state.driver.propose("database.created", fields, 2)
         assert a.state.files.unmade_on("db") == ["C"]
+
+    run(tmp_path, steps)
+
+
+def test_an_instance_takes_no_write_between_its_hand_over_and_its_closing(tmp_path):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await until(lambda: "C" in a.state.records.topology("db").members and c.server.databases.look_up("db")[0])
+        records = a.state.records
+        await records.change_topology("db", lambda topology: database_topology.leave(topology, "C", False, True))
+        await until(lambda: (opened := c.server.databases.look_up("db")[0]) and opened.is_sealed)
+        async with c.server.databases.turn("db"):  # The node cannot close its instance meanwhile.
+            await a.server.databases.removal.remove("db", "C", Terms())
+            await until(lambda: not c.state.records.is_here("db"))
+            with pytest.raises(DatabaseNotRelevant):
+                c.server.databases.find("db")
 
     run(tmp_path, steps)

@@ -209,7 +209,7 @@ class OpenDatabase:
             self._strong_node.converted.add(to_lower(self.name))
         topology = Topology.of_record(record)
         self.topology_stamp = topology.stamp
-        self.is_retired = topology.is_retired(self._state.node_tag)
+        self.is_retired = topology.is_retired(self._state.node_tag) or (self.is_retired and self._has_left(topology))
         self.database.precedence.is_replicated = len(topology.instances) > 1 and self.strong is None
         self.may_rest = self.strong is not None and len(topology.members) == len(topology.instances) > 1
         self.wake()
@@ -233,6 +233,11 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
             self.database.tombstones.release(UNFOLLOWED)
+
+    def _has_left(self, topology: Topology) -> bool:
+        """Return whether this instance has been removed from its group, and is about to be closed."""
+        tag = self._state.node_tag
+        return tag not in topology.instances or self._state.files.has_earlier_instance(self.name, tag)
 
     def _has_all_documents(self) -> bool:
         return self.replication.completeness.is_complete
