@@ -397,6 +397,6 @@ def _delete(url: str, name: str, **parameters: Any) -> None:
     elif not parameters.get("FromNodes"):
         say(f"{silent}, and will delete its files when it is back")
     elif parameters.get("Force"):
-        say(f"{silent}, and will remove its copy when it is back")
+        say(f"{silent}, and will remove its copy when it is back, or rename it if it may have unsent writes")
     else:
         say(f"{silent}. When it is back, it deletes its files only if the members have all its writes.")

@@ -430,3 +430,19 @@ def test_an_instance_takes_no_write_between_its_hand_over_and_its_closing(tmp_pa
                 c.server.databases.find("db")
 
     run(tmp_path, steps)
+
+
+def test_a_refused_folder_is_named_by_a_repair_and_keeps_no_other_database_from_spreading(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, c, _ = await remove_silent_node(cluster, monkeypatch)
+        await command(a, "database", "add-node", "db", "C")
+        await start_again(a, c)
+        await until(lambda: "may have writes" in refusal_on(c))
+        assert "empty file `merge`" in await command(a, "database", "repair", "db", "C", code=1)
+        await create(a, "AB", "other")
+        for name in ("db", "other"):
+            await command(a, "database", "set-replication-factor", name, "3")
+        assert "empty file `merge`" in await command(a, "cluster", "spread", code=1)
+        assert sorted(a.state.records.instances("other")) == ["A", "B", "C"]
+
+    run(tmp_path, steps)

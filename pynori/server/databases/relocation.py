@@ -128,12 +128,24 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
     blocked = _blocked_copies(state, planned)
     moves = [planned_move for planned_move in planned if planned_move.database not in blocked]
     if not is_dry_run:
-        for move in moves:
-            await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
+        await _begin_moves(state, databases, moves)
     leads = []
     for shard_map in state.sharded.all():
         leads += await spread_leads(state, shard_map, targets, is_dry_run)
     return Plan(moves, blocked, leads=leads)
+
+
+async def _begin_moves(state: ClusterState, databases: Databases, moves: list[Move]) -> None:
+    """Begin some moves. If one is refused, begin the others, and then raise the first OperationFailed."""
+    refusals = []
+    for move in moves:
+        try:
+            await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
+        except OperationFailed as refusal:
+            refusals.append(refusal)
+    if refusals:
+        refusals[0].is_partly_done |= len(refusals) < len(moves)
+        raise refusals[0]
 
 
 async def spread_leads(
@@ -231,8 +243,7 @@ async def replace_node(
         if new_tag not in group.instances and len(group.instances) < group.replication_factor
     ]
     if not is_dry_run:
-        for move in moves:
-            await databases.add_instance(move.database, new_tag, _mentor(state, move.database))
+        await _begin_moves(state, databases, moves)
     return new_tag, Plan(moves, _blocked_copies(state, moves), empty_shards, losses + shard_losses, moving_shards)
 
 

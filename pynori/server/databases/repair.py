@@ -37,6 +37,8 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
         if not (records.has(name) and records.is_here(name)):  # the supervisor or another repair may have been first
             advice = f"Run: {format_group_command('add-node', name, tag)}"
             cause = error.message.rstrip(".")
-            raise OperationFailed(f"the instance is removed, but the copy has not begun: {cause}. {advice}") from None
+            failure = OperationFailed(f"the instance is removed, but the copy has not begun: {cause}. {advice}")
+            failure.is_partly_done = True
+            raise failure from None
     group_topology = records.topology(name)
     return group_topology.mentor(tag) or sound_members[0], loss
