@@ -9,13 +9,30 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+import msgspec
+
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
+from pynori.documents.export.migrations import RECORD_PREFIX, migrations_of
 from pynori.documents.export.rules import SCHEMAS
 from pynori.documents.time_rules import EXPIRATION
 
 _PATHS = {CATALOG: "/catalog", SCHEMAS: "/schema-validation/config", EXPIRATION.record_field: "/expiration/config"}
 _ROUTE_NOT_FOUND = "RouteNotFoundException"
+
+
+class _Metadata(msgspec.Struct):
+    id: str = msgspec.field(name="@id", default="")
+    collection: str = msgspec.field(name="@collection", default="@empty")
+
+
+class ExportedDocument(msgspec.Struct):
+    metadata: _Metadata = msgspec.field(name="@metadata", default_factory=_Metadata)
+
+
+class _Streamed(msgspec.Struct, rename="pascal"):
+    results: list[msgspec.Raw]
 
 
 class SourceRules(NamedTuple):
@@ -32,6 +49,13 @@ def read_served_rules(client: HttpClient, database: str) -> SourceRules:
     record = {field: _get_optional(client, database_path(database, path)) for field, path in _PATHS.items()}
     indexes = _get_optional(client, database_path(database, "/indexes", {"namesOnly": "true"})) or {}
     return SourceRules(record, any(not name.startswith("Auto/") for name in indexes.get("Results", ())))
+
+
+def read_served_migrations(client: HttpClient, database: str) -> Catalog:
+    """Return a catalog with the migrations that are recorded in a server's database."""
+    response = client.request("GET", database_path(database, "/streams/docs", {"startsWith": RECORD_PREFIX}))
+    records = map(bytes, msgspec.json.decode(response, type=_Streamed).results)
+    return migrations_of((msgspec.json.decode(json, type=ExportedDocument).metadata.id, json) for json in records)
 
 
 def _get_optional(client: HttpClient, path: str) -> Any:

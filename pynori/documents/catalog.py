@@ -7,7 +7,7 @@ import the engine.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -87,6 +87,18 @@ class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=
         return self.classes is not None and not any(others)
 
 
+class PastMigrations(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """The migrations that imported documents have been through in their source. Names are sorted and in lower case."""
+
+    names: tuple[str, ...] = ()
+    half_done: tuple[str, ...] = ()  # those of the names that had not finished
+
+    def merged(self, other: PastMigrations) -> PastMigrations:
+        """Return the migrations of the documents of both."""
+        names = sorted({*self.names, *other.names})
+        return PastMigrations(tuple(names), tuple(sorted({*self.half_done, *other.half_done})))
+
+
 class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """What one collection declares."""
 
@@ -94,6 +106,7 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
     unchecked: tuple[str, ...] = ()  # the names of rules whose older documents may have duplicates
     indexes: tuple[DeclaredIndex, ...] = ()
     classes: ClassRecord = ClassRecord()
+    migrations: PastMigrations = PastMigrations()
 
     @property
     def declarations(self) -> tuple[Declaration, ...]:
@@ -188,6 +201,23 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         key = to_lower(collection)
         return Catalog(collections={key: self.collections[key]} if key in self.collections else {})
 
+    def only_migrations(self, is_chosen: Callable[[str], bool] = lambda _: True) -> Catalog:
+        """Return a catalog with nothing but the past migrations. `is_chosen` takes a collection in lower case."""
+        entries = {
+            key: CatalogEntry(migrations=entry.migrations)
+            for key, entry in self.collections.items()
+            if entry.migrations.names and is_chosen(key)
+        }
+        return Catalog(collections=entries)
+
+    def without_migrations(self, is_chosen: Callable[[str], bool] = lambda _: True) -> Catalog:
+        """Return the catalog without what `only_migrations` returns."""
+        entries = {
+            key: replace(entry, migrations=PastMigrations()) if is_chosen(key) else entry
+            for key, entry in self.collections.items()
+        }
+        return Catalog(collections={key: entry for key, entry in entries.items() if entry != _EMPTY_ENTRY})
+
     def after(self, change: CatalogChange) -> Catalog:
         """Return the catalog that a change leads to. Raises InvalidArgument and LimitExceeded."""
         key = to_lower(change.collection)
@@ -219,9 +249,11 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         catalog = self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
         entries = dict(catalog.collections)
         for key, entry in other.collections.items():
+            own = catalog.entry(key)
             if entry.classes != ClassRecord():
-                own = catalog.entry(key)
-                entries[key] = replace(own, classes=own.classes.merged(entry.classes, key))
+                entries[key] = own = replace(own, classes=own.classes.merged(entry.classes, key))
+            if entry.migrations.names:
+                entries[key] = replace(own, migrations=own.migrations.merged(entry.migrations))
         return Catalog(collections=entries)
 
     def completed_for(self, target: Catalog) -> Catalog:
@@ -240,6 +272,11 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
             _validate_entry(key, entry)
         self._validate_size(*self.collections)
         self._validate_size_of_classes()
+        if len(msgspec.json.encode(self.only_migrations())) > limits.CATALOG_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"the names of migrations in a catalog must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
+                "(CATALOG_SIZE_BYTES_MAX)"
+            )
 
     def _validate_size_of_classes(self) -> None:
         """They have a limit of their own, so that programs without an admin's rights cannot use up that for rules."""
@@ -260,7 +297,11 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         if len(msgspec.json.encode(self)) <= limits.CATALOG_SIZE_BYTES_MAX:  # It fits even with its classes.
             return
         entries = self.collections.items()
-        declared = {key: replace(entry, classes=ClassRecord()) for key, entry in entries if entry.declarations}
+        declared = {
+            key: CatalogEntry(entry.rules, entry.unchecked, entry.indexes)
+            for key, entry in entries
+            if entry.declarations
+        }
         if len(msgspec.json.encode(Catalog(collections=declared))) > limits.CATALOG_SIZE_BYTES_MAX:
             raise LimitExceeded(
                 f"the catalog of a database must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "

@@ -24,7 +24,7 @@ class Catalog:
     """The catalog that an export writes.
 
     `record` is already in the form of a dump. `values` yields the key and the JSON of each compare-exchange value, and
-    is read in the export's thread.
+    is read in the export's thread. `entries` is the field `Catalog` of the record, even if the options leave that out.
     """
 
     indexes: Mapping[str, Any]
@@ -33,6 +33,7 @@ class Catalog:
     identities: Mapping[str, int] = field(default_factory=dict)
     values: Iterable[tuple[str, bytes]] = ()
     subscriptions: Iterable[Mapping[str, Any]] = ()  # their entries
+    entries: Mapping[str, Any] | None = None
 
 
 class CatalogTarget:

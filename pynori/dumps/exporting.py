@@ -10,6 +10,7 @@ import gzip
 import io
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any
 
 from msgspec.json import encode
@@ -17,7 +18,10 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog as Entries
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.database import Database
+from pynori.documents.export.migrations import migrations_in, with_recorded
 from pynori.dumps.catalog import Catalog
 from pynori.dumps.export_items import ItemExport, element
 from pynori.dumps.indexes import automatic_element, without_analyzers
@@ -47,13 +51,15 @@ def export_pieces(
 
     Raises PynoriError or EngineError.
     """
-    yield from file_pieces(ItemExport(database, snapshot, options, result).sections(), catalog, options, result)
+    items = ItemExport(database, snapshot, options, result).sections()
+    yield from file_pieces(items, migrations_in(snapshot), catalog, options, result)
 
 
 def file_pieces(
-    items: Mapping[str, Iterator[bytes]], catalog: Catalog, options: DumpOptions, result: DumpResult
+    items: Mapping[str, Iterator[bytes]], recorded: Entries, catalog: Catalog, options: DumpOptions, result: DumpResult
 ) -> Iterator[bytes]:
-    """Return the bytes of a file like `export_pieces`, from sections like those of `ItemExport.sections`."""
+    """Return the bytes of a file like `export_pieces`, from what `ItemExport.sections` and `migrations_in` return."""
+    catalog = _with_migrations(catalog, recorded, options)
     file = io.BytesIO()
     with ExitStack() as layers:
         below: Any = file if options.key is None else layers.enter_context(SealedWriter(file, options.key))
@@ -65,6 +71,23 @@ def file_pieces(
             file.truncate(file.seek(0))
     result.end()
     yield file.getvalue()
+
+
+def _with_migrations(catalog: Catalog, recorded: Entries, options: DumpOptions) -> Catalog:
+    """Return a catalog whose record names the migrations of the exported documents, unless the dump has their records.
+
+    Documents need those names, so they get a record even if the options ask for none.
+    """
+    if "Documents" not in options.types:
+        return catalog
+    entries = Entries.of(catalog.entries)
+    if not options.has_collection(MIGRATIONS):
+        entries = with_recorded(entries, recorded)
+    if not (past := entries.only_migrations(options.has_collection)).collections:
+        return catalog
+    record = catalog.record or {}
+    exported = Entries.of(record.get(CATALOG)).without_migrations().merged(past)
+    return replace(catalog, record={**record, CATALOG: exported.to_json()})
 
 
 def gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:

@@ -11,12 +11,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
 from pynori.documents.export.lookups import count_documents
+from pynori.documents.export.migrations import with_recorded
 from pynori.dumps import legacy
 from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
 from pynori.dumps.elements import ExchangeValue, Identity, decoded
@@ -40,6 +43,7 @@ class CatalogImport:
         self._options, self._result = writes.options, writes.result
         self._target = target
         self._record: dict[str, Any] = {}
+        self._migrations = Catalog()  # those that the dump's record names
         self._static: dict[str, dict[str, Any]] = {}  # by name
         self._automatic: list[AutoIndexDefinition] = []
         self._held_bytes = 0
@@ -76,6 +80,24 @@ class CatalogImport:
     def add_record(self, text: bytes) -> None:
         self._hold("DatabaseRecord", text)
         self._record |= decoded(text, dict[str, Any])
+        self.note_migrations(text)
+
+    def note_migrations(self, text: bytes) -> None:
+        """Keep the past migrations in a record. Documents need them even if the rest is not wanted, or is refused."""
+        with suppress(InvalidArgument):  # `finish` reports a malformed record that is wanted.
+            named = Catalog.of(decoded(text, dict[str, Any]).get(CATALOG)).only_migrations()
+            self._migrations = self._migrations.merged(named)
+
+    def _put_migrations(self) -> None:
+        """Store the names of the migrations of the imported collections, unless their records were imported."""
+        if self._options.is_restore or "Documents" not in self._options.types:
+            return
+        entries = with_recorded(self._migrations, self._writes.skipped_migrations.to_catalog())
+        if (past := entries.only_migrations(self._options.has_collection)).collections:
+            with self._writes.item(
+                "DatabaseRecord", "the names of the migrations that the documents have been through"
+            ):
+                self._writes.on_loop(partial(self._target.put_record_part, CATALOG, past.to_json()))
 
     def add_index(self, text: bytes, is_legacy: bool) -> None:
         """Keep an index definition for `finish`. A pending replacement of an index takes the place of the original."""
@@ -138,6 +160,7 @@ class CatalogImport:
     def finish(self) -> None:
         """Store the record, and then the indexes. Raises Conflict at the end if the documents break a unique rule."""
         options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
+        self._put_migrations()
         old_rules = rules_in_indexes(self._static)
         failures: list[str] = []
         for name, value in with_rules_of_indexes(self._record, self._static).items():

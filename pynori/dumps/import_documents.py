@@ -119,6 +119,7 @@ class DocumentImport:
             self._waiting.append((metadata, json))
             self._waiting_bytes += len(json)
         else:
+            self._writes.skipped_migrations.add(metadata.id, json)
             self._skip(metadata)
 
     def _skip(self, metadata: Metadata) -> None:

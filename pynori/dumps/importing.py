@@ -151,6 +151,9 @@ class _Import:
                     if "Tombstones" not in types or type_name not in ("RevisionDocuments", "Tombstones"):
                         self._store_postponed()
                     self._store(section, kind_of(type_name or "DatabaseRecord"))
+                elif type_name == "DatabaseRecord":
+                    for text in self._reader.elements():
+                        self._catalog.note_migrations(text)
                 else:
                     self._pass_over(keeps_contents=type_name == "Documents" and "RevisionDocuments" in types)
         finally:

@@ -21,6 +21,7 @@ from pynori_core.documents import CommandResult, key_of
 from pynori import limits
 from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
+from pynori.documents.export.migrations import RecordedMigrations
 from pynori.documents.export.replacing import settle_replaced
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
@@ -86,6 +87,7 @@ class Writes:
         self.spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump was skipped
         self.skipped_by_script: set[str] = set()  # lower-case ids of documents whose revisions are skipped with them
         self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
+        self.skipped_migrations = RecordedMigrations()  # whose records the dump has, and the options leave out
         # The rules under which the database keeps a history of its own, which the import must not rewrite.
         self.revision_rules = RevisionRules()
         self.is_resumed = False  # All of the database's documents came from this dump.

@@ -176,10 +176,9 @@ class OpenFolder:
         static, automatic = self._definitions.index_tables(self.database.name)
         indexes = {name: with_stated_rule(stored, {}) for name, stored in static.items()}
         catalog = Catalog(indexes, automatic, {"DatabaseName": self.database.name, **record} if record else None)
+        catalog = replace(catalog, subscriptions=subscriptions, entries=configured.get(CATALOG))
         with closing(self.database.snapshot()) as snapshot:
-            yield from export_pieces(
-                self.database, snapshot, replace(catalog, subscriptions=subscriptions), options, result
-            )
+            yield from export_pieces(self.database, snapshot, catalog, options, result)
 
 
 class _FolderTarget(CatalogTarget):

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.export.rules import MEMBER as RULES
 from pynori.documents.numbers import id_prefix
 from pynori.importer.contents import QUERY_METADATA
@@ -138,6 +139,8 @@ class DocumentMaker:
             self.has_own_collections = True
             if options.collection is not None:
                 self.rules.note_source(own_collection)
+                if own_collection == MIGRATIONS:
+                    self.rules.moved_records.add(_id_text(metadata.get("@id")), row.text)
         if options.collection is not None:
             metadata["@collection"] = self._collection
         id = "" if options.new_ids or options.id_field is not None else _id_text(metadata.get("@id"))

@@ -2,13 +2,19 @@
 
 The target is asked twice. Before anything is written, it refuses rules that it could not take. After the last row it
 stores them, as it does those of a dump, so that a schema does not reject a document that is older than it.
+
+The *history* in the same member says what has happened to the documents. It binds no write, so it is stored before the
+first row, where it also covers an interrupted import, and `--no-rules` does not leave it out.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import reduce
 
+from pynori.documents.catalog import Catalog, CatalogEntry, PastMigrations
+from pynori.documents.export.migrations import RecordedMigrations, with_recorded
 from pynori.documents.export.rules import MEMBER, CarriedRules, RulesOrder
 from pynori.errors import BadRequest, InvalidArgument, LimitExceeded
 from pynori.importer.contents import collection_of
@@ -31,15 +37,20 @@ class FileRules:
     def __init__(self, options: ImportOptions) -> None:
         self._options = options
         self._carried = CarriedRules()
+        self.moved_records = RecordedMigrations()  # the rows that `--collection` takes out of `@migrations`
+        self._migrations = Catalog()
         self._sources: set[str] = set()  # the collections that the rows name, in lower case, if they get another
 
     def add(self, member: bytes, line: int) -> None:
         """Take the member of a row. Raises BrokenFile."""
-        if self._options.no_rules:
-            return
         try:
-            self._carried = self._carried.merged(CarriedRules.from_json(member))
+            carried = CarriedRules.from_json(member)
+            self._migrations = self._migrations.merged(carried.catalog.only_migrations())
+            if not self._options.no_rules:
+                self._carried = self._carried.merged(carried.without_history())
         except (BadRequest, LimitExceeded) as error:
+            if self._options.no_rules:
+                return
             reason = str(error).rstrip(".")
             raise BrokenFile(f"{MEMBER} in line {line} cannot be imported: {reason}. {WITHOUT_RULES}") from None
 
@@ -51,6 +62,16 @@ class FileRules:
     @property
     def are_present(self) -> bool:
         return bool(self._carried)
+
+    def migrations(self) -> Catalog:
+        """Return a catalog with the past migrations of the rows, under the collections that they go to."""
+        collection = self._options.collection
+        if collection is None:
+            return self._migrations
+        by_source = with_recorded(self._migrations, self.moved_records.to_catalog())
+        of_sources = (by_source.entry(source).migrations for source in self._sources)
+        entry = CatalogEntry(migrations=reduce(PastMigrations.merged, of_sources, PastMigrations()))
+        return Catalog(collections={to_lower(collection): entry}).only_migrations()
 
     def chosen(self) -> CarriedRules:
         """Return the rules for the target, once all rows are read. Raises BrokenFile."""
@@ -86,6 +107,16 @@ def check_rules(rules: CarriedRules, options: ImportOptions, plan: Plan, target:
                 f"lines {lines[0]} and {lines[1]} have the same value under the file's unique rule '{rule.name}'. "
                 f"Nothing was stored. Change or remove one of them. {WITHOUT_RULES}"
             )
+
+
+def store_history(rules: FileRules, options: ImportOptions, target: Target) -> None:
+    """Have the target store what has happened to the rows. Raises BrokenFile if it has no catalog of its own."""
+    if (migrations := rules.migrations()).collections:
+        try:
+            target.import_rules(RulesOrder(CarriedRules(catalog=migrations)))
+        except Refused as error:
+            if not options.no_rules:
+                raise BrokenFile(str(error)) from None
 
 
 def store_rules(rules: CarriedRules, options: ImportOptions, target: Target) -> None:

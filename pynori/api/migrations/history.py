@@ -11,6 +11,7 @@ from pynori.api.backend import Backend, Command
 from pynori.api.document import body_of
 from pynori.api.migrations.definitions import Migration, MigrationState, identify
 from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
+from pynori.api.migrations.imported import refuse_imported
 from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.api.records import Stored
@@ -91,7 +92,7 @@ def validate_list(migrations: Sequence[Migration]) -> None:
 
 
 def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
-    """Raise InvalidArgument if a list contradicts what is recorded."""
+    """Raise InvalidArgument if a list contradicts what is recorded, or what an import has noted."""
     history = read_history(backend)
     records = {key_of(state): record for state, record in history}
     # A scan of several shards may show a later record without an earlier one. Reads in this order cannot.
@@ -125,6 +126,7 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
         previous_keys = {key_of(migration)}
         if record is not None and record.position:
             previous_keys.update(key for key, copy in records.items() if copy.position == record.position)
+    refuse_imported(backend, [migration for migration in migrations if key_of(migration) not in records])
 
 
 def _check_repetition(pending: Migration, latest: Record, unlisted: list[tuple[MigrationState, Record]]) -> None:

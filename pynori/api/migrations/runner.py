@@ -26,6 +26,7 @@ from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, takes_step
 from pynori.api.migrations.exclusion import acquire_alone
 from pynori.api.migrations.freezing import Freezer
+from pynori.api.migrations.imported import refuse_imported
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
@@ -131,6 +132,8 @@ class Runner:
         """Return when the migration has finished, whoever has done the work."""
         backend = self._database.backend
         backend.require_one_order("a migration")
+        if self._documents is not None:  # `validate_order` does this for a whole list.
+            refuse_imported(backend, [self._migration])
         try:
             while not self._lease.record.finished and acquire_alone(backend, self._lease, self._migration):
                 self.has_run = True

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogEntry
+from pynori.documents.export.migrations import with_recorded
 from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
 
@@ -47,15 +48,19 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
         return bool(self.catalog.collections or self.schemas)
 
     @classmethod
-    def of_record(cls, record: Mapping[str, Any], collection: str) -> CarriedRules:
-        """Return what an export of a collection carries, or of the whole database for an empty name."""
+    def of_record(cls, record: Mapping[str, Any], collection: str, recorded: Catalog) -> CarriedRules:
+        """Return what an export of a collection carries, or of the whole database for an empty name.
+
+        `recorded` has the migrations of the snapshot. An export of the whole database has their records instead.
+        """
         configuration = record.get(SCHEMAS) or {}
         schemas = {
             name: CarriedSchema(stored["Schema"], bool(configuration.get("Disabled") or stored.get("Disabled")))
             for name, stored in (configuration.get(VALIDATORS) or {}).items()
             if isinstance(stored, Mapping) and stored.get("Schema")
         }
-        entries = Catalog.of(record.get(CATALOG)).collections
+        stored = Catalog.of(record.get(CATALOG))
+        entries = (with_recorded(stored, recorded) if collection else stored).collections
         catalog = Catalog(collections={key: entry for key, entry in entries.items() if _matters(entry)})
         rules = cls(FORMAT, catalog, schemas)
         return rules.only(collection) if collection else rules
@@ -81,6 +86,10 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
         if self.schemas:
             record[SCHEMAS] = {"Disabled": False, VALIDATORS: msgspec.to_builtins(self.schemas)}
         return record
+
+    def without_history(self) -> CarriedRules:
+        """Return only what binds later writes, without what has happened to the exported documents."""
+        return CarriedRules(FORMAT, self.catalog.without_migrations(), self.schemas)
 
     def only(self, collection: str) -> CarriedRules:
         schemas = {name: schema for name, schema in self.schemas.items() if to_lower(name) == to_lower(collection)}
@@ -111,7 +120,7 @@ def _matters(entry: CatalogEntry) -> bool:
     """Return whether an entry has more than a class without relatives, which the next put records again."""
     classes = entry.classes
     has_relatives = len(classes.bases) > 1 or classes.ancestors or classes.former_bases or classes.marks
-    return bool(entry.declarations or classes.former_names or has_relatives)
+    return bool(entry.declarations or classes.former_names or has_relatives or entry.migrations.names)
 
 
 def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
@@ -128,8 +137,8 @@ def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
 def with_rules(lines: Iterable[bytes], rules: CarriedRules) -> Iterator[bytes]:
     """Yield the lines of an export with its rules. Raises InvalidArgument before the first if it cannot have them."""
     rest = iter(lines)
-    if rules:
-        yield with_member(next(rest, b""), rules)
+    if rules and (first := with_member(next(rest, b""), rules)):
+        yield first
     yield from rest
 
 
@@ -137,6 +146,8 @@ def with_member(line: bytes, rules: CarriedRules) -> bytes:
     """Return the first line of an export, which is b"" if it has none, with the rules. Raises InvalidArgument."""
     members = _decode_members(line or b"{}")
     if "@metadata" not in members:
+        if not rules.without_history():
+            return line
         raise InvalidArgument(f"JSON lines carry the rules in their first document, but there is none. {_ADVICE}")
     metadata = {**_decode_members(members["@metadata"]), MEMBER: rules}
     carrier = msgspec.json.encode({**members, "@metadata": metadata})

@@ -6,18 +6,20 @@ Those other lines hold attachments, counters, time series and revisions.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import aclosing, closing
 from typing import Any
 
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.catalog import Catalog
+from pynori.documents.export.migrations import migrations_in
 from pynori.documents.export.rules import CarriedRules, with_member
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.documents.wire import LIMIT_KEY
-from pynori.errors import InvalidArgument, from_engine
+from pynori.errors import InvalidArgument, from_engine, with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
 from pynori.http.core.stream import (
@@ -44,6 +46,7 @@ async def get(request: Request) -> Response | StreamResponse:
         with closing(opened.database.snapshot()) as present:
             require_collection(request, [name for name, *_ in present.collections()])
     is_configured = keeps_revisions(opened)
+    rules = CarriedRules()  # They are known once the snapshot is taken.
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         try:
@@ -53,24 +56,32 @@ async def get(request: Request) -> Response | StreamResponse:
             raise from_engine(error) from error
 
     async def pieces() -> AsyncGenerator[bytes]:
+        nonlocal rules
         with closing(opened.database.snapshot()) as snapshot:
+            rules = rules_for(request, opened.record, with_our_errors(migrations_in)(snapshot))
             async for piece in threaded(request.server.query_threads, lines(snapshot), snapshot.close):
                 yield piece
 
-    carrying = with_carried_rules(request, opened.record, pieces())
+    carrying = with_carried_rules(lambda: rules, pieces())
     return await read_ahead(StreamResponse(carrying, JSON_LINES), 0)  # so that a refusal sets the status
 
 
+def rules_for(request: Request, record: Mapping[str, Any], recorded: Catalog) -> CarriedRules:
+    """Return the rules of an export, or none if `no-rules` is set."""
+    if request.flag("no-rules"):
+        return CarriedRules()
+    return CarriedRules.of_record(record, collection_of(request), recorded)
+
+
 async def with_carried_rules(
-    request: Request, record: Mapping[str, Any], pieces: AsyncGenerator[bytes]
-) -> AsyncIterator[bytes]:
-    """Yield the pieces of an export, which consist of whole lines, with its rules unless `no-rules` is set."""
+    read_rules: Callable[[], CarriedRules], pieces: AsyncGenerator[bytes]
+) -> AsyncGenerator[bytes]:
+    """Yield the pieces of an export, which consist of whole lines, with the rules that are read after the first."""
     async with aclosing(pieces):
         first = await anext(pieces, b"")  # Only pieces that have begun clean up when they are closed.
-        rules = CarriedRules() if request.flag("no-rules") else CarriedRules.of_record(record, collection_of(request))
-        if rules:
-            line, _, rest = first.partition(b"\n")
-            first = await asyncio.to_thread(with_member, line, rules) + b"\n" + rest
+        if rules := read_rules():
+            line, newline, rest = first.partition(b"\n")
+            first = await asyncio.to_thread(with_member, line, rules) + newline + rest
         if first:
             yield first
         async for piece in pieces:

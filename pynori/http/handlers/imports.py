@@ -60,7 +60,7 @@ async def post(request: Request) -> Response | StreamResponse:
 
 
 async def post_rules(request: Request) -> Response:
-    """Check or store the `Rules` of an export as JSON lines. Only a database admin may add more than classes."""
+    """Check or store the `Rules` of an export as JSON lines. Only a database admin may add declarations or schemas."""
     try:
         order = msgspec.convert(request.json_object(), RulesOrder)
     except msgspec.ValidationError as error:

@@ -17,6 +17,7 @@ from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.export.lookups import count_documents
 from pynori.documents.export.rules import RulesOrder
@@ -193,7 +194,7 @@ async def _pieces_of_shards(
 ) -> AsyncGenerator[bytes]:
     async with aclosing(await JoinedSections.open(server, opened.name, options, result)) as joined:
         catalog = _catalog(server.state, opened, joined.has_conflicts, options, result)
-        pieces = file_pieces(joined.sections(), catalog, options, result)
+        pieces = file_pieces(joined.sections(), joined.migrations, catalog, options, result)
         # This thread waits for the query threads of the shards, so it must not be one of them.
         while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
             yield piece
@@ -211,6 +212,7 @@ def _catalog(
         state.identities.last(opened.name),
         _values(state, opened.name),
         opened.subscriptions.store.all(),
+        record.get(CATALOG),
     )
 
 

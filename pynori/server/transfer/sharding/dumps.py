@@ -27,7 +27,7 @@ from pynori.runtime.net.calls import Items, Streamed
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
-from pynori.server.transfer.sharding.exports import export_at_cut, open_exports
+from pynori.server.transfer.sharding.exports import export_at_cut, facts_of, open_exports
 from pynori.sharding.cuts import close_streams
 
 DUMP: Final = "dump"
@@ -51,7 +51,9 @@ class JoinedSections:
     """The streams of all shards for one dump. It is opened and closed on the event loop, and read in a thread."""
 
     def __init__(self, streams: Sequence[Streamed], result: DumpResult) -> None:
-        self.has_conflicts = any(stream.value for stream in streams)
+        facts = facts_of(streams)
+        self.has_conflicts = facts.has_conflicts
+        self.migrations = facts.migrations
         self._streams = streams
         self._result = result
         self._loop = asyncio.get_running_loop()
@@ -147,7 +149,7 @@ class _RecordingResult(DumpResult):
 async def serve_dump(
     server: Server, opened: OpenDatabase, orders: Items, sent_options: dict[str, Any], collections: list[str]
 ) -> Streamed:
-    """Stream this shard's pieces of the sections that the options ask for. The value says whether it has conflicts."""
+    """Stream this shard's pieces of the sections that the options ask for."""
     sets: dict[str, Any] = {name: frozenset(sent_options[name]) for name in ("types", "collections")}
     options = DumpOptions(**(sent_options | sets))
     result = _RecordingResult(server.clock)
@@ -158,8 +160,7 @@ async def serve_dump(
                 yield from ((text, result.take_calls()) for text in gathered(texts))
                 yield None, result.take_calls()
 
-    items = await export_at_cut(server, opened, orders, pieces)
-    return Streamed(opened.database.conflict_count > 0, items)
+    return await export_at_cut(server, opened, orders, pieces)
 
 
 def serve_collections(opened: OpenDatabase) -> list[str]:

@@ -7,12 +7,17 @@ produce from its snapshot.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack
+from functools import partial, reduce
 from typing import Any
 
+import msgspec
 from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.catalog import Catalog
+from pynori.documents.export.migrations import migrations_in
+from pynori.errors import with_our_errors
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
@@ -28,15 +33,33 @@ async def open_exports(server: Server, database: str, call: str, *arguments: Any
     return await cut.open_streams(call, lambda shard: arguments)
 
 
+class ShardFacts(msgspec.Struct, frozen=True):
+    """What a shard says about its snapshot before it sends any item."""
+
+    has_conflicts: bool
+    migrations: Catalog  # those whose records it holds
+
+
+def facts_of(streams: Sequence[Streamed]) -> ShardFacts:
+    """Return the facts of all shards together."""
+    facts = [msgspec.json.decode(stream.value, type=ShardFacts) for stream in streams]
+    migrations = reduce(Catalog.merged, (shard.migrations for shard in facts), Catalog())
+    return ShardFacts(any(shard.has_conflicts for shard in facts), migrations)
+
+
 async def export_at_cut(
     server: Server, opened: OpenDatabase, orders: Items, items_of: Callable[[DocumentSnapshot], Iterator[Any]]
-) -> Items:
-    """Wait for the cut, and return a stream of what `items_of` yields for this shard's snapshot.
+) -> Streamed:
+    """Wait for the cut, and return the `ShardFacts` of this shard's snapshot, with what `items_of` yields for it.
 
     No item may be None, because None marks the end.
     """
     snapshot = await take_at_cut(opened, server.state, orders, lambda index: opened.database.snapshot())
-    return _ExportedItems(server, opened, snapshot, items_of(snapshot))
+    with ExitStack() as on_failure:
+        on_failure.callback(snapshot.close)
+        facts = ShardFacts(opened.database.conflict_count > 0, with_our_errors(migrations_in)(snapshot))
+        on_failure.pop_all()
+    return Streamed(msgspec.json.encode(facts), _ExportedItems(server, opened, snapshot, items_of(snapshot)))
 
 
 class _ExportedItems(AsyncIterator[Any]):
