@@ -4,6 +4,7 @@ A *clash* is an element of the dump for which the database has something else: a
 another value of a counter, another definition of an index, and so on. What is equal is no clash, so an interrupted
 import can be repeated. A new rule that would remove the database's own data is a clash too (`removals.py`).
 So is a new unique rule for a collection with own documents.
+A document whose key differs only in case from a stored one is refused even if the dump may replace, as a put is.
 An element that cannot be read is none either, since the import leaves it out.
 
 The same pass counts the stored documents that came from this dump, to tell whether the database has any others.
@@ -22,6 +23,7 @@ from pynori_core.documents import DocumentSnapshot, StreamItem, key_of
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.counters import Counter
 from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
@@ -61,7 +63,8 @@ VALUES = "compare-exchange values"
 DEFINITIONS = "definitions"
 REMOVALS = "new rules that would remove its own data"
 UNCHECKED = "new unique rules, which its own documents may break unless `unique=` has declared them first"
-_READ_IN_ANY_CASE = ("Docs", "Results", "DatabaseRecord")  # also if the dump may replace what the database has
+# These are compared even if the dump may replace what the database has.
+_READ_IN_ANY_CASE = ("Docs", "Results", "Conflicts", "DatabaseRecord")
 
 
 class ClashSearch:
@@ -80,6 +83,8 @@ class ClashSearch:
         self._selection = Selection(writes.database, writes.options, writes.result.clock)
         self._counts = Tally[str]()
         self._examples: dict[str, str] = {}
+        self._collision_count = 0  # of the dump's documents whose keys are stored in another spelling
+        self._collision_example = ""
         self._unseen_collections = set(writes.options.collections)
         self._spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump is skipped
         self._indexes: dict[str, dict[str, Any]] = {}  # by name
@@ -122,6 +127,12 @@ class ClashSearch:
         if self._unseen_collections:
             names = ", ".join(f"'{key.decode(errors='replace')}'" for key in sorted(self._unseen_collections))
             raise InvalidArgument(f"the dump has no collection {names}, so nothing was imported")
+        if self._collision_count:
+            raise Conflict(
+                f"the dump has ids that differ only in case from stored ones: {self._collision_count:,}, such as "
+                f"{self._collision_example}. Both cannot exist. Nothing was stored. Delete those stored "
+                "documents, skip the dump's with --script, or import it into a new database."
+            )
         if self._counts and not self._options.replaces:
             listed = "; ".join(
                 f"{kind}: {count:,}, such as {self._examples[kind]}" for kind, count in self._counts.items()
@@ -134,6 +145,16 @@ class ClashSearch:
     def _add(self, kind: str, example: str) -> None:
         self._counts[kind] += 1
         self._examples.setdefault(kind, example)
+
+    def _note_collision(self, id: str, stored: bytes) -> None:
+        """Count a document of the dump if the one that is stored under its id has another key."""
+        if not stored or not has_exact_key(metadata := metadata_of(stored)) or metadata.id == id:
+            return
+        prefix = metadata.collection_name + "/"
+        slash_count = prefix.count("/") if lower(id).startswith(lower(prefix)) else 0  # Its case does not count.
+        if id.split("/", slash_count)[-1] != metadata.id.split("/", slash_count)[-1]:
+            self._collision_count += 1
+            self._collision_example = self._collision_example or f"'{id}' for the stored '{metadata.id}'"
 
     def _note_collection(self, section: str, text: bytes) -> None:
         if not self._unseen_collections:
@@ -185,9 +206,8 @@ class ClashSearch:
         if imported is None:
             self._spared.add(lower(metadata.id))
         elif not stored or not is_equal_document(stored, imported, metadata, self._options):
-            stored_id = metadata_of(stored).id if stored else metadata.id
-            spelling = "" if stored_id == metadata.id else f", which is the same id as the stored '{stored_id}'"
-            self._add(DOCUMENTS, f"'{metadata.id}'{spelling}")
+            self._note_collision(metadata.id, stored)
+            self._add(DOCUMENTS, f"'{metadata.id}'")
             return
         self.imported_count += has_same_time
         if has_same_time and not self._options.replaces:
@@ -207,6 +227,7 @@ class ClashSearch:
             return
         stored = self._stored_json(version.id)
         if stored and metadata_of(stored).change_vector != version.change_vector:
+            self._note_collision(version.id, stored)
             self._add(DOCUMENTS, f"'{version.id}'")
 
     def _check_tombstone(self, text: bytes) -> None:
@@ -354,6 +375,11 @@ class ClashSearch:
 
 def _is_in(collection: str, snapshot: DocumentSnapshot, row: StreamItem) -> bool:
     return key_of(row.collection) == key_of(collection)
+
+
+def has_exact_key(metadata: Metadata) -> bool:
+    """Return whether the case of a document's key matters. It does not for those that the database keeps itself."""
+    return metadata.collection not in ("@hilo", MIGRATIONS)
 
 
 def is_equal_document(stored: bytes, imported: bytes, metadata: Metadata, options: DumpOptions) -> bool:

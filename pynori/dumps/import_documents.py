@@ -24,7 +24,7 @@ from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.kinds import Flag
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.uploads import Upload
-from pynori.dumps.clashes import is_equal_document
+from pynori.dumps.clashes import has_exact_key, is_equal_document
 from pynori.dumps.elements import Metadata, metadata_of
 from pynori.dumps.guard import ids_in
 from pynori.dumps.hilo import highest_number
@@ -59,7 +59,7 @@ class DocumentImport:
         """The fast path for `DumpReader.elements`, or None if the options require a look at each document."""
         if (guard := self._writes.guard) is not None and guard.has_met_stored:
             return None
-        if self._writes.has_history or self._writes.is_resumed:
+        if self._writes.has_history or self._writes.is_resumed or self._writes.may_meet_other_keys:
             return None
         if self._options.looks_at_documents or self._options.collections:
             return None
@@ -201,17 +201,19 @@ class DocumentImport:
             with self._writes.item(KIND, f"attachment '{listed.name}' of '{id}'"):
                 commands.append(put_attachment(id, listed.name, listed.content_type or "", Upload(listed.content, b"")))
 
+        is_exact = self._options.is_guarded and has_exact_key(metadata)  # For RavenDB's clients, case does not count.
+
         def put(batch: Batch) -> None:
             batch.flags = flags | Flag.ARCHIVED if metadata.has_flag("Archived") else flags
             batch.ticks = ticks
-            batch.put(id, json)
+            batch.put(id, json, same_spelling=is_exact)
             batch.flags = Flag.INTERIM
             for command in commands:
                 command.add(batch)
 
         def replace(batch: Batch) -> None:
             batch.flags, batch.ticks = 0, ticks
-            batch.delete(id)
+            batch.delete(id, same_spelling=is_exact)
             put(batch)
 
         # A document whose id has moved to another collection comes before the tombstone that it has left in the old

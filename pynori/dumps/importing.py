@@ -4,9 +4,10 @@
 `import_*` modules turn elements into writes, and `writes.py` commits those in batches. An element that is refused is
 left out and reported in the result. Any other error ends the import.
 
-Unless the dump may replace what differs, `clashes.py` reads all of it first, and `guard.py` then protects what
-other clients write. That pass also finds out whether the import *resumes* an earlier one, which is so if all of the
-database's documents came from this dump. Such a database has no history of its own.
+Unless the caller is a client of RavenDB, `clashes.py` first compares the dump with what the database has. If the dump
+may not replace what differs, `guard.py` then protects what other clients write. The comparison also finds out whether
+the import *resumes* an earlier one, which is so if all of the database's documents came from this dump. Such a database
+has no history of its own.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: P
         writes.revision_rules = revision_rules(record)
     has_classes = any(entry.classes.bases for entry in catalog_of(record).collections.values())
     may_resume = writes.has_history and document_count > 0
-    if options.replaces and not (options.collections or may_resume or has_classes):
+    if options.replaces and not (options.collections or document_count or has_classes):
         return file
     is_encrypted = database.options.key is not None
     kept = stack.enter_context(temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted))
@@ -82,6 +83,7 @@ def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: P
     except LimitExceeded:
         if options.collections or not options.replaces:
             raise
+        writes.may_meet_other_keys = True
         kept.seek(0)
         return io.BufferedReader(PulledStream(lambda size: kept.read(size) or file.read(size)))
     if may_resume and search.imported_count == document_count and not search.has_met_deleted:

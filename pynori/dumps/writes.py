@@ -90,6 +90,7 @@ class Writes:
         self.skipped_migrations = RecordedMigrations()  # whose records the dump has, and the options leave out
         # The rules under which the database keeps a history of its own, which the import must not rewrite.
         self.revision_rules = RevisionRules()
+        self.may_meet_other_keys = False  # The dump was too large to be compared with the stored documents first.
         self.is_resumed = False  # All of the database's documents came from this dump.
         # The `version_digest` of each document that has a revision of the present time in place of the dump's.
         self.redated: set[int] = set()

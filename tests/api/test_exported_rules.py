@@ -299,11 +299,14 @@ def test_a_dump_does_not_bring_a_duplicate_under_a_later_name_in_silence(place):
     assert result.exit_code != 0 and "have the same value" in result.output
 
 
-def test_the_refusal_of_a_dump_names_both_spellings_of_an_id(tmp_path, monkeypatch):
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+def test_the_refusal_of_a_dump_names_both_spellings_of_an_id(tmp_path, monkeypatch, options):
     monkeypatch.chdir(tmp_path)
     for folder, key in (("x", "aB"), ("y", "AB")):
         with pynori.open(folder) as db:
             db.collection("Links").put({"from": folder}, id=key)
     run("export", "--folder", "y", "-o", "y.ravendbdump")
-    message = run("import", "y.ravendbdump", "--folder", "x", code=6).stderr
+    message = run("import", "y.ravendbdump", "--folder", "x", *options, code=6).stderr
     assert "'links/AB'" in message and "'links/aB'" in message
+    with pynori.open("x") as db:
+        assert db.get("links/aB") == {"from": "x"}
