@@ -32,18 +32,22 @@ from pynori.backup.lineages import EMPTY_ANCESTOR_POSITION
 from pynori.backup.source import Moment, Source
 from pynori.documents.horizons import positions_under
 from pynori.documents.operation_marks import require_whole, running_marks
-from pynori.errors import with_our_errors
+from pynori.errors import OperationFailed, with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
-_MOMENT_RETRIES_MAX = 16  # A moment is of no use if another rename or drop has begun during the wait for it.
+MOMENT_RETRIES_MAX = 16  # A moment is of no use if another rename or drop has begun during the wait for it.
 _OPERATION_POLL_MS = 20
 _LOCK_ROWS_MAX = 64  # that a shard may have written since its last part, and still count as unchanged
 
 _now_ms = SystemClock().monotonic_ms
+
+
+class CutOvertaken(Exception):
+    """A rename or a drop has begun between a shard's wait and its cut. Another cut may succeed."""
 
 
 class Backup:
@@ -158,7 +162,7 @@ class Backup:
     def _whole_moment(self, stack: ExitStack, approach: Callable[[], bool]) -> Moment:
         """Return a moment outside any rename or drop. Raises OperationFailed if there is none to be had."""
         have_ended = approach()
-        retry_count = _MOMENT_RETRIES_MAX if self.shard is None else 0  # Shards agree on a single cut.
+        retry_count = MOMENT_RETRIES_MAX if self.shard is None else 0  # Shards can only take another cut together.
         for _ in range(retry_count):
             if not have_ended:
                 break
@@ -169,7 +173,12 @@ class Backup:
                     return moment
             have_ended = approach()
         moment = stack.enter_context(self._source.moment())
-        require_whole(moment.snapshot)
+        try:
+            require_whole(moment.snapshot)
+        except OperationFailed as error:
+            if have_ended and self.shard is not None:
+                raise CutOvertaken(error.message) from None
+            raise
         return moment
 
     def _approach_moment(self, file: FileWriter, buffer: bytearray, check: Check) -> bool:

@@ -13,9 +13,10 @@ import pynori
 from pynori.api.migrations import exclusion
 from pynori.api.migrations.lease import Lease
 from pynori.backup import writing
+from pynori.backup.destinations import UNFINISHED_SUFFIX
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
-from pynori.documents.operation_marks import running_marks
+from pynori.documents.operation_marks import require_whole, running_marks
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.parts.collections.work import StageWork
 from tests.api.test_renaming import before_step, fail, to_cents
@@ -107,11 +108,7 @@ def test_a_backup_or_a_copy_does_not_restore_half_done(address, tmp_path, monkey
         assert (prices(restored, "Parts"), prices(restored)) == ([], [] if kind == "drop" else [1] * COUNT)
 
 
-@pytest.mark.parametrize(
-    ("address", "unseen_count"),
-    [("folder", 0), ("server", 0), ("shards", 0), ("folder", 1), ("server", 1)],
-    indirect=["address"],
-)
+@pytest.mark.parametrize("unseen_count", [0, 1])
 def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_count):
     """If the first look misses the rename, as one that begins just after it, the backup takes another moment."""
     looks = count()
@@ -125,6 +122,27 @@ def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_coun
             monkeypatch.setattr(writing, "running_marks", release_when_seen)
             db.backup(tmp_path / "backups")
             assert may_go_on.is_set()
+    with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
+        assert (prices(restored, "Parts"), prices(restored)) == ([], [1] * COUNT)
+
+
+@pytest.mark.parametrize("address", ["shards"], indirect=True)
+def test_a_sharded_backup_does_not_fail_for_a_rename_that_begins_after_its_wait(address, tmp_path, monkeypatch):
+    with pynori.open(address) as db:
+        parts = fill(db)
+        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+
+            def check_cut(snapshot):
+                releasing(snapshot, may_go_on)
+                require_whole(snapshot)
+
+            monkeypatch.setattr(writing, "require_whole", check_cut)
+            monkeypatch.setattr(
+                writing, "running_marks", lambda snapshot: running_marks(snapshot) if may_go_on.is_set() else {}
+            )
+            db.backup(tmp_path / "backups")
+            assert may_go_on.is_set()
+    assert not list((tmp_path / "backups").rglob(f"*{UNFINISHED_SUFFIX}"))
     with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
         assert (prices(restored, "Parts"), prices(restored)) == ([], [1] * COUNT)
 

@@ -24,7 +24,7 @@ from pynori.backup import names
 from pynori.backup.cancellable_work import Check, go_on, in_own_thread, wait_on_loop
 from pynori.backup.files import Summary
 from pynori.backup.source import Moment
-from pynori.backup.writing import Backup
+from pynori.backup.writing import Backup, CutOvertaken
 from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import with_subscriptions
@@ -119,6 +119,8 @@ def serve_part(state: ClusterState, clock: Clock, opened: OpenDatabase, orders: 
 class _PartStream(AsyncIterator[Any]):
     """Yields a part as pairs of some bytes and the number of rows so far, and finally its `Summary`.
 
+    If the cut is of no use, the last item is the message of `CutOvertaken` instead.
+
     A thread writes the part into a queue of one item, so it advances only as fast as the receiver reads.
     """
 
@@ -135,6 +137,9 @@ class _PartStream(AsyncIterator[Any]):
     async def _run(self) -> None:
         try:
             summary = await in_own_thread(self._write, go_on, limits.BACKUP_THREAD_NICE)
+        except CutOvertaken as error:
+            await self._items.put(str(error))
+            self._is_complete = True
         except Exception as error:
             self._failure = error
         else:

@@ -26,11 +26,11 @@ from pynori.backup.destinations import Destination
 from pynori.backup.files import SHARDED_VERSION, FileWriter, Part, Summary, mark_of
 from pynori.backup.parts import files_of_part, read_part
 from pynori.backup.source import Moment
-from pynori.backup.writing import Backup
+from pynori.backup.writing import MOMENT_RETRIES_MAX, Backup, CutOvertaken
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model.sharding import Shard
 from pynori.cluster.state import ClusterState
-from pynori.errors import StorageFailed
+from pynori.errors import OperationFailed, StorageFailed
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.system.rand import SystemRand
@@ -150,7 +150,22 @@ class ShardedBackup(Backup):
         return any(wait_on_loop(together(calls), source.loop, jobs.check))
 
     def write_here(self, sink: Callable[[bytes], object], check: Check = go_on) -> Summary:
-        """Write the parts to the destination, and the manifest into `sink`."""
+        """Write the parts to the destination, and the manifest into `sink`.
+
+        If a rename or a drop is half done at the cut, the parts are discarded and written again.
+        """
+        for _ in range(MOMENT_RETRIES_MAX):
+            with suppress(CutOvertaken):
+                return self._write_at_one_cut(sink, check)
+        try:
+            return self._write_at_one_cut(sink, check)
+        except CutOvertaken as error:
+            raise OperationFailed(str(error)) from None
+
+    def _write_at_one_cut(self, sink: Callable[[bytes], object], check: Check) -> Summary:
+        """Do what `write_here` does. Raises CutOvertaken before anything has reached `sink`."""
+        self.items = 0
+        self.size_bytes = 0
 
         def counted(data: bytes) -> None:
             sink(data)
@@ -202,6 +217,8 @@ class ShardedBackup(Backup):
             while isinstance(item := await anext(stream.items), list):
                 await free_slots.acquire()
                 pieces.put_nowait((position, *item))
+            if isinstance(item, str):
+                raise CutOvertaken(item)
             return msgspec.convert(item, Summary)
 
         streams: list[Streamed] = []
