@@ -17,7 +17,13 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import dumps, exit_codes
-from pynori.cli.export_rules import ExportedDocument, SourceRules, read_served_migrations, read_served_rules
+from pynori.cli.export_rules import (
+    ExportedDocument,
+    SourceRules,
+    read_served_migrations,
+    read_served_numbers,
+    read_served_rules,
+)
 from pynori.cli.files import write_lines
 from pynori.cli.named_database import ending_on_errors, is_served_encrypted
 from pynori.cli.outputs import open_output, output_key, with_protection
@@ -26,9 +32,8 @@ from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.collection_names import MIGRATIONS
-from pynori.documents.catalog import Catalog
-from pynori.documents.export.migrations import between, migrations_in
-from pynori.documents.export.rules import CarriedRules, with_rules
+from pynori.documents.export.migrations import between
+from pynori.documents.export.rules import CarriedRules, History, with_rules
 from pynori.documents.operation_marks import refuse_running
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
@@ -196,9 +201,9 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
             conflict_count = statistics.get("CountOfDocumentsConflicts")
             read = _everything if not documents_only and _carries(statistics) else _documents
             lines = read(source.client, source.name, collection)
-            recorded = Catalog()
+            history = History()
             if collection and not no_rules:
-                lines, recorded = _begin_with_migrations(source, lines)
+                lines, history = _begin_with_history(source, collection, lines)
         else:
             from pynori.documents.export.writing import exported_text
 
@@ -206,27 +211,30 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
             conflict_count = source.database.conflict_count
             snapshot = stack.enter_context(closing(source.database.snapshot()))
             lines = exported_text(snapshot, collection or "", True, not documents_only)
-            recorded = migrations_in(snapshot)
+            history = History.of_snapshot(snapshot, collection or "")
         if conflict_count and documents_only:
             why = f"--documents-only would leave out the documents in conflict, and this database has {conflict_count}"
             end(exit_codes.CONFLICT, f"{why}. Resolve them, or export without that option.")
         with ending_on_errors():
-            carried_rules = CarriedRules() if no_rules else CarriedRules.of_record(rules.record, collection or "", recorded)
+            carried_rules = (
+                CarriedRules() if no_rules else CarriedRules.of_record(rules.record, collection or "", history)
+            )
             lines = with_rules(map(with_ttl, lines) if rules.has_expiration else lines, carried_rules)
             count = write_lines(file, map(counted, lines))
     summary = f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
     return f"{summary}\n{_NO_STATIC_INDEXES}" if rules.has_static_indexes and not collection else summary
 
 
-def _begin_with_migrations(source: _Served, lines: Iterator[bytes]) -> tuple[Iterator[bytes], Catalog]:
-    """Begin to read the lines of a server, and return all of them with the migrations of their snapshot."""
+def _begin_with_history(source: _Served, collection: str, lines: Iterator[bytes]) -> tuple[Iterator[bytes], History]:
+    """Begin to read the lines of a server, and return all of them with the history of their snapshot."""
     earlier = read_served_migrations(source.client, source.name)
     first_lines = list(islice(lines, 1))
     with HttpClient(source.client.url, limits.CLIENT_TIMEOUT_MS) as client:  # The other connection is streaming.
         client.tls = source.client.tls
         client.identities = source.client.identities
         later = read_served_migrations(client, source.name)
-    return chain(first_lines, lines), between(earlier, later)
+        numbers = read_served_numbers(client, source.name, collection)
+    return chain(first_lines, lines), History(between(earlier, later), numbers)
 
 
 def _carries(statistics: dict[str, object]) -> bool:

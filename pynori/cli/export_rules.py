@@ -15,8 +15,11 @@ from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
 from pynori.documents.export.migrations import RECORD_PREFIX, migrations_of
+from pynori.documents.export.numbers import highest_number
 from pynori.documents.export.rules import SCHEMAS
+from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.time_rules import EXPIRATION
+from pynori.text.filters import lower
 
 _PATHS = {CATALOG: "/catalog", SCHEMAS: "/schema-validation/config", EXPIRATION.record_field: "/expiration/config"}
 _ROUTE_NOT_FOUND = "RouteNotFoundException"
@@ -56,6 +59,17 @@ def read_served_migrations(client: HttpClient, database: str) -> Catalog:
     response = client.request("GET", database_path(database, "/streams/docs", {"startsWith": RECORD_PREFIX}))
     records = map(bytes, msgspec.json.decode(response, type=_Streamed).results)
     return migrations_of((msgspec.json.decode(json, type=ExportedDocument).metadata.id, json) for json in records)
+
+
+def read_served_numbers(client: HttpClient, database: str, collection: str) -> dict[str, int]:
+    """Return what `numbers_in` does for a collection of a server's database."""
+    tag = lower(collection)
+    path = database_path(database, "/streams/docs", {"startsWith": ID_PREFIX + tag, "pageSize": 1})
+    for json in map(bytes, msgspec.json.decode(client.request("GET", path), type=_Streamed).results):
+        id = msgspec.json.decode(json, type=ExportedDocument).metadata.id
+        if lower(id) == lower(ID_PREFIX + tag) and (number := highest_number(json)):
+            return {tag: number}
+    return {}
 
 
 def _get_optional(client: HttpClient, path: str) -> Any:

@@ -231,10 +231,10 @@ def _import_rows(
     """Store the rows of a reader, and exit. `key` is the one that its file was encrypted with."""
     collection, id_field = reader.options.collection, reader.options.id_field
     if database is None:
-        from pynori.server.services.imports import LocalTarget
+        from pynori.server.services.imports import FolderTarget
 
         with _suggesting_create(create), dumps.folder_at(given, create) as folder:
-            target = LocalTarget(folder.database, folder.on_loop, folder.import_rules)
+            target = FolderTarget(folder.database, folder.on_loop, folder.import_rules)
             run = ImportRun(target, file, folder.database.name, collection, id_field)
             run.store(reader, Cover(folder.database.options.key or key), key)
     else:
@@ -397,6 +397,13 @@ class RemoteTarget:
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._ranges.setdefault(prefix, IdRanges(self._client, self._database, prefix)).take(count)
+
+    def skip_numbers(self, tag: str, last: int) -> None:
+        """Reserve the first range after `last`, and give all of it back."""
+        query = {"tag": tag, "identityPartsSeparator": "/", "lastMax": last}
+        unused = self._client.get_json(database_path(self._database, "/hilo/next", query))
+        query = {"tag": tag, "end": unused["High"], "last": unused["Low"] - 1}
+        self._client.request("PUT", database_path(self._database, "/hilo/return", query))
 
     def store(self, documents: Sequence[Write]) -> None:
         try:

@@ -13,17 +13,11 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import Database
+from pynori.documents.export.numbers import highest_number
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, id_prefix
-from pynori.documents.revisions import members_of
 from pynori.dumps.options import DumpOptions
 from pynori.limits import COLLECTION_NAME_SIZE_MAX, ID_SIZE_BYTES_MAX
 from pynori.text.filters import lower
-
-
-def highest_number(document: bytes) -> int:
-    """Return the `Max` of a HiLo document, or 0 if it has no valid one."""
-    text = bytes(members_of(document).get("Max", b""))
-    return int(text) if text.isdigit() and len(text) < 20 else 0
 
 
 def range_documents(

@@ -21,13 +21,13 @@ from pynori import limits
 from pynori.documents.attachments import put_attachment
 from pynori.documents.database import Batch
 from pynori.documents.export.lookups import snapshot_with
+from pynori.documents.export.numbers import highest_number
 from pynori.documents.kinds import Flag
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.uploads import Upload
 from pynori.dumps.clashes import has_exact_key, is_equal_document
 from pynori.dumps.elements import Metadata, metadata_of
 from pynori.dumps.guard import ids_in
-from pynori.dumps.hilo import highest_number
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.import_versions import version_digest
 from pynori.dumps.reader import ShortCut

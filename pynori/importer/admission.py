@@ -13,7 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from pynori.documents.export.numbers import highest_number
 from pynori.documents.export.versions import is_archived
+from pynori.documents.numbers import ID_PREFIX
 from pynori.importer.contents import collection_of, content_digest, is_same_document, merged, with_ttl
 from pynori.importer.documents import DocumentMaker, Rejected
 from pynori.importer.extensions import as_line, conflict_version, extension_kind, owner_of
@@ -181,6 +183,9 @@ class Admission:
     def _compare_contents(self, step: Step, row: Row, stored: bytes) -> None:
         options, receipts = self._options, self._earlier.receipts
         is_chosen = options.replace or options.merge
+        if step.id.startswith(ID_PREFIX) and collection_of(step.body) == "@hilo":  # The higher number wins.
+            step.is_done = highest_number(stored) >= highest_number(step.body)
+            return
         if options.merge:
             step.unmerged_digest = content_digest(step.body)
             step.body = merged(stored, step.body, row.blank_names)

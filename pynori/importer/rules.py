@@ -15,7 +15,9 @@ from functools import reduce
 
 from pynori.documents.catalog import Catalog, CatalogEntry, PastMigrations
 from pynori.documents.export.migrations import RecordedMigrations, with_recorded
+from pynori.documents.export.numbers import highest_number, highest_numbers
 from pynori.documents.export.rules import MEMBER, CarriedRules, RulesOrder
+from pynori.documents.numbers import ID_PREFIX
 from pynori.errors import BadRequest, InvalidArgument, LimitExceeded
 from pynori.importer.contents import collection_of
 from pynori.importer.cover import Cover
@@ -38,6 +40,7 @@ class FileRules:
         self._options = options
         self._carried = CarriedRules()
         self.moved_records = RecordedMigrations()  # the rows that `--collection` takes out of `@migrations`
+        self.numbers: dict[str, int] = {}  # the highest that the source has generated, by tag
         self._migrations = Catalog()
         self._sources: set[str] = set()  # the collections that the rows name, in lower case, if they get another
 
@@ -46,6 +49,7 @@ class FileRules:
         try:
             carried = CarriedRules.from_json(member)
             self._migrations = self._migrations.merged(carried.catalog.only_migrations())
+            self.numbers = highest_numbers([self.numbers, carried.numbers or {}])
             if not self._options.no_rules:
                 self._carried = self._carried.merged(carried.without_history())
         except (BadRequest, LimitExceeded) as error:
@@ -117,6 +121,12 @@ def store_history(rules: FileRules, options: ImportOptions, target: Target) -> N
         except Refused as error:
             if not options.no_rules:
                 raise BrokenFile(str(error)) from None
+    if options.new_ids or options.id_field is not None:  # The ids of the source do not reach the target.
+        return
+    for tag, number in rules.numbers.items():
+        [stored] = target.stored([ID_PREFIX + tag])
+        if stored is None or highest_number(stored.json or b"{}") < number:
+            target.skip_numbers(tag, number)
 
 
 def store_rules(rules: CarriedRules, options: ImportOptions, target: Target) -> None:

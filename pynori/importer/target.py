@@ -66,6 +66,9 @@ class Target(Protocol):
     def new_ids(self, prefix: str, count: int) -> list[str]:
         """Ids that no document has, and that nobody else gets."""
 
+    def skip_numbers(self, tag: str, last: int) -> None:
+        """Let the ids that are generated for a tag, such as `users`, have higher numbers than `last`."""
+
     def store(self, documents: Sequence[Write]) -> None:
         """Store documents in order. Raises: Refused; some of the first ones may be stored then."""
 

@@ -108,7 +108,7 @@ class Dog(Animal):
 
 def test_only_classes_with_relatives_are_carried(place):
     with pynori.open(place.address) as db:
-        db.collection(Note).put(Note("plain"))
+        db.collection(Note).put(Note("plain"), id="plain")  # A generated id would add its number.
     assert "@rules" not in run("export", *place.options).stdout
     with pynori.open(place.address) as db:
         db.collection(Animal).put_many([Animal("Tom"), Dog("Rex")])

@@ -8,7 +8,7 @@ so the engine hides any that a client has stored with a document.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -16,9 +16,13 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogEntry
-from pynori.documents.export.migrations import with_recorded
+from pynori.documents.export.migrations import migrations_in, with_recorded
+from pynori.documents.export.numbers import highest_numbers, is_valid, numbers_in
 from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
 
 MEMBER: Final = "@rules"
 FORMAT: Final = 1
@@ -37,21 +41,37 @@ class _Versioned(msgspec.Struct, rename="pascal"):
     format: int
 
 
+class History(msgspec.Struct, frozen=True):
+    """What has happened to the documents of a snapshot, and is recorded outside their collections."""
+
+    migrations: Catalog = Catalog()
+    numbers: Mapping[str, int] = {}
+
+    @classmethod
+    def of_snapshot(cls, snapshot: DocumentSnapshot, collection: str) -> History:
+        """Return the history for an export of a collection, or of the whole database for an empty name."""
+        return cls(migrations_in(snapshot), numbers_in(snapshot, collection))
+
+    def merged(self, other: History) -> History:
+        return History(self.migrations.merged(other.migrations), highest_numbers([self.numbers, other.numbers]))
+
+
 class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
     """The value of the member. It is false if it has nothing to carry."""
 
     format: int = FORMAT
     catalog: Catalog = Catalog()
     schemas: Mapping[str, CarriedSchema] = {}  # by the name of the collection
+    numbers: Mapping[str, int] | msgspec.UnsetType = msgspec.UNSET  # as in `numbers.py`
 
     def __bool__(self) -> bool:
-        return bool(self.catalog.collections or self.schemas)
+        return bool(self.catalog.collections or self.schemas or self.numbers)
 
     @classmethod
-    def of_record(cls, record: Mapping[str, Any], collection: str, recorded: Catalog) -> CarriedRules:
+    def of_record(cls, record: Mapping[str, Any], collection: str, history: History) -> CarriedRules:
         """Return what an export of a collection carries, or of the whole database for an empty name.
 
-        `recorded` has the migrations of the snapshot. An export of the whole database has their records instead.
+        An export of the whole database has the records of its migrations, and so does without their names.
         """
         configuration = record.get(SCHEMAS) or {}
         schemas = {
@@ -60,10 +80,11 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
             if isinstance(stored, Mapping) and stored.get("Schema")
         }
         stored = Catalog.of(record.get(CATALOG))
-        entries = (with_recorded(stored, recorded) if collection else stored).collections
+        entries = (with_recorded(stored, history.migrations) if collection else stored).collections
         catalog = Catalog(collections={key: entry for key, entry in entries.items() if _matters(entry)})
         rules = cls(FORMAT, catalog, schemas)
-        return rules.only(collection) if collection else rules
+        numbers = {tag: number for tag, number in history.numbers.items() if is_valid(tag, number)}
+        return replace(rules.only(collection) if collection else rules, numbers=numbers or msgspec.UNSET)
 
     @classmethod
     def from_json(cls, json: bytes) -> CarriedRules:
@@ -76,6 +97,9 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvalidArgument(f"it is malformed: {error}") from None
         Catalog.of(rules.catalog.to_json()).validate()
+        for tag, number in (rules.numbers or {}).items():
+            if not is_valid(tag, number):
+                raise InvalidArgument(f"its Numbers cannot have {number} for '{tag[:60]}'")
         return rules
 
     def to_record(self) -> dict[str, Any]:

@@ -13,9 +13,7 @@ from typing import Any
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.catalog import Catalog
-from pynori.documents.export.migrations import migrations_in
-from pynori.documents.export.rules import CarriedRules, with_member
+from pynori.documents.export.rules import CarriedRules, History, with_member
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.documents.wire import LIMIT_KEY
@@ -58,7 +56,7 @@ async def get(request: Request) -> Response | StreamResponse:
     async def pieces() -> AsyncGenerator[bytes]:
         nonlocal rules
         with closing(opened.database.snapshot()) as snapshot:
-            rules = rules_for(request, opened.record, with_our_errors(migrations_in)(snapshot))
+            rules = rules_for(request, opened.record, with_our_errors(History.of_snapshot)(snapshot, collection))
             async for piece in threaded(request.server.query_threads, lines(snapshot), snapshot.close):
                 yield piece
 
@@ -66,11 +64,11 @@ async def get(request: Request) -> Response | StreamResponse:
     return await read_ahead(StreamResponse(carrying, JSON_LINES), 0)  # so that a refusal sets the status
 
 
-def rules_for(request: Request, record: Mapping[str, Any], recorded: Catalog) -> CarriedRules:
+def rules_for(request: Request, record: Mapping[str, Any], history: History) -> CarriedRules:
     """Return the rules of an export, or none if `no-rules` is set."""
     if request.flag("no-rules"):
         return CarriedRules()
-    return CarriedRules.of_record(record, collection_of(request), recorded)
+    return CarriedRules.of_record(record, collection_of(request), history)
 
 
 async def with_carried_rules(

@@ -20,7 +20,13 @@ from pynori import limits
 from pynori.documents.export.writing import exported_documents, exported_lines
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse
 from pynori.http.core.stream import read_ahead
-from pynori.http.handlers.exports import collection_of, keeps_revisions, require_collection, rules_for, with_carried_rules
+from pynori.http.handlers.exports import (
+    collection_of,
+    keeps_revisions,
+    require_collection,
+    rules_for,
+    with_carried_rules,
+)
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.server.databases.open_database import OpenDatabase
@@ -43,7 +49,7 @@ async def export(orchestrator: Orchestrator) -> Response | StreamResponse:
         require_collection(request, [name for part in parts for name in part["Collections"]])
     record = request.server.state.records.shared(orchestrator.map.record_name)
     streams = await open_exports(request.server, orchestrator.map.name, CALL, collection_of(request))
-    pieces = with_carried_rules(lambda: rules_for(request, record, facts_of(streams).migrations), _joined(streams))
+    pieces = with_carried_rules(lambda: rules_for(request, record, facts_of(streams).history), _joined(streams))
     return await read_ahead(StreamResponse(pieces, JSON_LINES), 0)  # so that it closes the streams
 
 
@@ -79,7 +85,7 @@ async def _merged_documents(sources: list[Items]) -> AsyncIterator[bytes]:
 async def serve_export(server: Server, opened: OpenDatabase, orders: Items, collection: str) -> Streamed:
     """Stream the pages of this shard's documents, an empty page, and then the other lines."""
     items_of = partial(_exported_items, collection=collection, all_revisions=keeps_revisions(opened))
-    return await export_at_cut(server, opened, orders, items_of)
+    return await export_at_cut(server, opened, orders, items_of, collection)
 
 
 def _exported_items(snapshot: DocumentSnapshot, collection: str, all_revisions: bool) -> Iterator[Any]:

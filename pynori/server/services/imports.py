@@ -24,6 +24,7 @@ from pynori.documents.export.rules import RulesOrder
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
+from pynori.documents.numbers import POSITION_PREFIX
 from pynori.documents.other_shards import Fetched, ForeignConflict, read_for_neighbour
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
@@ -157,6 +158,13 @@ class LocalTarget:
         id_range = self._on_loop(lambda: self._database.next_hilo(prefix.removesuffix("/"), count, None, "/", 0))
         return [f"{prefix}{number}-{id_range.server_tag}" for number in range(id_range.low, id_range.high + 1)[:count]]
 
+    def skip_numbers(self, tag: str, last: int) -> None:
+        async def reserve_and_return() -> None:
+            unused = await self._database.next_hilo(tag, 0, None, "/", last)
+            await self._database.return_hilo(tag, unused.high, unused.low - 1)
+
+        self._on_loop(reserve_and_return)
+
     def store(self, documents: Sequence[Write]) -> None:
         try:
             batch = _batch_of(documents)
@@ -179,6 +187,21 @@ class LocalTarget:
             return self._import_rules(order)
         except (BadRequest, Conflict) as error:
             raise Refused(str(error)) from error
+
+
+class FolderTarget(LocalTarget):
+    """An embedded database, which keeps its numbers without HiLo documents (`pynori/embed/ids.py`)."""
+
+    def skip_numbers(self, tag: str, last: int) -> None:
+        @with_our_errors
+        def batch_for(position: str) -> Batch:
+            batch = Batch()
+            if self._database.position(position) < last:
+                batch.set_position(position, last)
+            return batch
+
+        if len(batch := batch_for(POSITION_PREFIX + tag)):
+            self._on_loop(lambda: self._database.submit(batch))
 
 
 async def _pulled(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:

@@ -53,7 +53,7 @@ class JoinedSections:
     def __init__(self, streams: Sequence[Streamed], result: DumpResult) -> None:
         facts = facts_of(streams)
         self.has_conflicts = facts.has_conflicts
-        self.migrations = facts.migrations
+        self.migrations = facts.history.migrations
         self._streams = streams
         self._result = result
         self._loop = asyncio.get_running_loop()

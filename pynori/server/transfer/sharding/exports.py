@@ -15,8 +15,7 @@ from typing import Any
 import msgspec
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.catalog import Catalog
-from pynori.documents.export.migrations import migrations_in
+from pynori.documents.export.rules import History
 from pynori.errors import with_our_errors
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.runtime.scheduling.jobs import Job
@@ -37,28 +36,33 @@ class ShardFacts(msgspec.Struct, frozen=True):
     """What a shard says about its snapshot before it sends any item."""
 
     has_conflicts: bool
-    migrations: Catalog  # those whose records it holds
+    history: History  # as far as this shard holds it
 
 
 def facts_of(streams: Sequence[Streamed]) -> ShardFacts:
     """Return the facts of all shards together."""
     facts = [msgspec.json.decode(stream.value, type=ShardFacts) for stream in streams]
-    migrations = reduce(Catalog.merged, (shard.migrations for shard in facts), Catalog())
-    return ShardFacts(any(shard.has_conflicts for shard in facts), migrations)
+    history = reduce(History.merged, (shard.history for shard in facts), History())
+    return ShardFacts(any(shard.has_conflicts for shard in facts), history)
 
 
 async def export_at_cut(
-    server: Server, opened: OpenDatabase, orders: Items, items_of: Callable[[DocumentSnapshot], Iterator[Any]]
+    server: Server,
+    opened: OpenDatabase,
+    orders: Items,
+    items_of: Callable[[DocumentSnapshot], Iterator[Any]],
+    collection: str = "",
 ) -> Streamed:
     """Wait for the cut, and return the `ShardFacts` of this shard's snapshot, with what `items_of` yields for it.
 
-    No item may be None, because None marks the end.
+    No item may be None, because None marks the end. `collection` is the one that is exported, if it is not all.
     """
     snapshot = await take_at_cut(opened, server.state, orders, lambda index: opened.database.snapshot())
     with ExitStack() as on_failure:
         on_failure.callback(snapshot.close)
-        facts = ShardFacts(opened.database.conflict_count > 0, with_our_errors(migrations_in)(snapshot))
+        history = with_our_errors(History.of_snapshot)(snapshot, collection)
         on_failure.pop_all()
+    facts = ShardFacts(opened.database.conflict_count > 0, history)
     return Streamed(msgspec.json.encode(facts), _ExportedItems(server, opened, snapshot, items_of(snapshot)))
 
 
