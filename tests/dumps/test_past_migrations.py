@@ -112,6 +112,16 @@ def test_the_refusal_says_that_a_migration_was_half_done(source, new_place, file
         db.migrate([Migration("fee", "Tariffs", greet), *MIGRATIONS])
 
 
+@pytest.mark.parametrize("merge", [False, True])
+def test_the_names_follow_a_rename(source, new_place, merge):
+    with move(source, new_place()).open() as db:
+        if merge:
+            db.put("prices/9", {"price": 900})
+        db.collection("Tariffs").rename("Prices", merge=merge, full_ids=True)
+        assert choices(db, [Migration("to/cents", "Prices", to_cents)])
+        assert list(db.backend.catalog().collections) == ["prices"]
+
+
 def test_an_emptied_collection_is_still_exported(source):
     with source.open() as db:
         db.collection("Tariffs").drop()

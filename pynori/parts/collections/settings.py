@@ -11,9 +11,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from pynori.documents.catalog import FIELD as CATALOG
-from pynori.documents.catalog import Catalog, CatalogChange, Declaration
+from pynori.documents.catalog import Catalog, CatalogChange, CatalogEntry, Declaration
 from pynori.documents.classes import ClassRecord
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.parts import compression, schemas
 from pynori.parts.catalog import catalog_of
 from pynori.text.filters import lower
@@ -117,14 +118,22 @@ def copy_classes(record: Record, old_name: str, new_name: str, is_merge: bool) -
     return _catalog_field(record, catalog.after(CatalogChange(new_name, classes=moved, replaced_classes=present)))
 
 
+def copy_past_migrations(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
+    """Tell the new name which migrations the imported documents of the old one have been through."""
+    catalog = catalog_of(record)
+    moved = CatalogEntry(migrations=catalog.entry(old_name).migrations)
+    return _catalog_field(record, catalog.merged(Catalog(collections={to_lower(new_name): moved})))
+
+
 def move_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
-    """As `copy_rules`, and leave neither rules nor classes to the old name."""
+    """As `copy_rules`, and leave no rules, classes or past migrations to the old name."""
     changed = copy_rules(record, old_name, new_name)
     names = tuple(declaration.name for declaration in catalog_of(record).entry(old_name).declarations)
     catalog = catalog_of({**record, **changed})
     classes = catalog.entry(old_name).classes
     removal = CatalogChange(old_name, removed=names, classes=ClassRecord(), replaced_classes=classes)
-    changed |= _catalog_field({**record, **changed}, catalog.after(removal))
+    emptied = catalog.after(removal).without_migrations(lambda key: key == to_lower(old_name))
+    changed |= _catalog_field({**record, **changed}, emptied)
     if schema_of(record, old_name) is not None:
         changed |= _schema_field({**record, **changed}, old_name, None)
     return changed

@@ -180,8 +180,9 @@ class StageWork:
         return changed if is_merge else changed | settings.copy_settings(record, self._old_name, self._new_name)
 
     def _copies_with_classes(self, record: Mapping[str, Any], is_merge: bool) -> dict[str, Any]:
-        """Unlike the other copies, those of the classes need no admin."""
+        """Unlike the other copies, those of the classes and of the past migrations need no admin."""
         changed = self._copies(record, is_merge)
+        changed |= settings.copy_past_migrations({**record, **changed}, self._old_name, self._new_name)
         return changed | settings.copy_classes({**record, **changed}, self._old_name, self._new_name, is_merge)
 
     def _check_copies(self, record: Mapping[str, Any], is_merge: bool) -> None:
