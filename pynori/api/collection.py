@@ -16,6 +16,8 @@ from decimal import Decimal
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
+from msgspec.structs import replace
+
 from pynori import limits
 from pynori.api import edits, frameworks, keys, queries
 from pynori.api.backend import Amounts, Command, Transaction, incremented
@@ -545,6 +547,8 @@ class Collection[T]:
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
         ids = self.documents.ids_for(id)
+        if self.documents.may_be_unreadable(id):
+            return self._increment_here(id, amounts)
         if (edited := edits.increment(self._database, self.name, self.model, ids, numbers)) is not None:
             if edited.written is None:
                 raise self.documents.missing(id)
@@ -665,11 +669,12 @@ class Collection[T]:
 
         They keep their ids, attachments, counters, time series and revisions. Unique rules and the schema move too.
         Each document moves atomically, and the database finishes the work even if this call is interrupted. This object
-        keeps the old name. Keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
+        keeps the old name. Keys such as `7` or `1-A` stop finding the documents, which `full_ids=True` has to confirm.
 
         Raises:
             AlreadyExists: The other collection has documents. Pass `merge=True` to add to them.
-            InvalidArgument: A static index, a subscription or a task names this collection.
+            InvalidArgument: A document would lose its key, or get that of another. Or a static index, a subscription or
+                a task names this collection.
         """
         from pynori.api import renaming
 
@@ -790,6 +795,8 @@ class Collection[T]:
 
                 names = former_collections(self.documents, each)
             if own := [one for one in found if folded(one.collection) in names and is_same_id(each, one)]:
+                # A revision from before a move must not be read with the key that it had in its former collection.
+                own = [replace(one, collection=self.name) for one in own] if self.model.shapes else own
                 values = (None if "DeleteRevision" in one.flags else self.model.read(one) for one in own)
                 return [
                     Revision(value, one.change_vector, one.last_modified)

@@ -48,6 +48,7 @@ class Model[T]:
     is_passive = True  # Whether all of its classes are passive.
     id_attribute: str | None = None  # The string field that receives the id of the document.
     has_id = True  # a value may carry its id
+    has_fixed_key = False  # Its id field, such as an integer, cannot receive the id of the document.
     numbers_ids = False  # Its id field is `int | None`, so a generated key is an integer.
     key_type: type | None = None  # `int` or `UUID` if its id field is that or None, and so receives the key.
 

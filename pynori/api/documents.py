@@ -366,7 +366,7 @@ class Documents[T]:
 
     def edit(self, key: Key, assignments: Assignments | None, fields: Mapping[str, Any]) -> Edited | None:
         """Have the writer apply a result of `divided`. Return None if that is left to the client."""
-        if not edits.are_possible(self.database):
+        if not edits.are_possible(self.database) or self.may_be_unreadable(key):
             return None
         try:
             plan = self.update_plan(assignments, fields)
@@ -458,8 +458,12 @@ class Documents[T]:
 
     def require_readable_key(self, stored: Stored) -> None:
         """Raise DocumentDoesNotFit before an update whose result could not be read because of its key."""
-        if self.model.numbers_ids and not self.fits_id_field(stored.id):
+        if self.may_be_unreadable(stored.id) or (self.model.numbers_ids and not self.fits_id_field(stored.id)):
             self.model.read(stored)
+
+    def may_be_unreadable(self, key: Key) -> bool:
+        """Return whether a key may name a foreign id that the class cannot hold, which the writer would not notice."""
+        return self.model.has_fixed_key and isinstance(key, str) and keys.is_foreign_id(self.prefix, key)
 
     def with_renewed_defaults(self, stored: Stored, body: bytes) -> bytes:
         """Add to a document's new JSON the missing fields whose default differs at each read, such as a UUID.

@@ -5,8 +5,12 @@ A string that begins with that prefix is an id already, and stands for itself. T
 meaning, so such a key gets a suffix, which `key_of` removes again.
 
 Older releases and other clients may have stored a document under a *bare id*, which is its key without the prefix. So a
-key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`. A renamed collection has bare
-ids too. No string tells whether it is such an id or a key, so the id of a document that was read is an `OwnId`.
+key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`.
+
+A bare id with a slash is a *foreign id*, such as `orders/5` after a move to `Archive`. It is its document's only key,
+and `5` does not name it. So a move that takes a key away needs `full_ids=True`, and no read returns an object whose id
+field has the former key. No string tells whether it is a foreign id or a key, so the id of a document that was read is
+an `OwnId`.
 
 Keys are case-sensitive, whereas the store has one place for all *spellings* of an id. A read therefore compares the id
 that it has found (`is_same_id`), and the writer does the same for a write (`ext/pynori_core/writer/spellings.pyx`).
@@ -131,6 +135,11 @@ def is_key_of(prefix: str, key: object, id: str) -> bool:
 
 def has_prefix(prefix: str, id: str) -> bool:
     return id.startswith(prefix) or folded(id[: len(prefix)]) == folded(prefix)
+
+
+def is_foreign_id(prefix: str, id: str) -> bool:
+    """Return whether an id has another prefix than that of its collection."""
+    return "/" in id and not has_prefix(prefix, id)
 
 
 def is_same_id(id: str, stored: Stored) -> bool:

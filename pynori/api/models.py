@@ -105,6 +105,7 @@ class ClassModel(Model[T]):
         # A string field can receive the document's whole id. A number or a UUID is stored as the program has set it.
         self._id_is_text = any(shapes.bare(id_kind) in (str, Any) for id_kind in id_kinds)
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
+        self.has_fixed_key = self.has_id and not self._id_is_text
         bare_kinds = list(map(shapes.bare, id_kinds))
         self._id_takes_integers = int in bare_kinds or Any in bare_kinds
         self.key_type = None if self._id is None else id_fields.optional_key_type(self._id)
@@ -139,7 +140,7 @@ class ClassModel(Model[T]):
                         if key == (id := stored.id) or is_key_of(id_prefix(stored.collection), key, id):
                             return loaded
                     elif key is not None:
-                        id_fields.warn_if_misplaced(self._id, loaded, stored)
+                        id_fields.check_fixed_key(self._id, loaded, stored)
                         return loaded
         return self._read_members(stored)
 
@@ -162,7 +163,7 @@ class ClassModel(Model[T]):
         loaded = self._build_object(members, stored.id, what)
         if self.numbers_ids:
             id_fields.require_number(self._id, loaded, stored)
-        id_fields.warn_if_misplaced(self._id, loaded, stored)
+        id_fields.check_fixed_key(self._id, loaded, stored)
         return loaded
 
     def read_id(self, stored_key: Any, id: str, prefix: str) -> Key:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import weakref
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from pynori.api.backend import Backend
 from pynori.api.bulk import key_in
 from pynori.api.cells import Row
 from pynori.api.documents import Documents
-from pynori.api.keys import Key
+from pynori.api.keys import Key, id_of, is_foreign_id
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 from pynori.rql import parse
@@ -19,6 +19,7 @@ from pynori.rql.format import format_expression
 
 # By the folded id of a document and then by column: the JSON of the version with which that cell was written.
 WrittenCells = dict[str, dict[str, bytes]]
+_WAITING_ROWS_MAX: Final = 1_000  # whose foreign ids are read with one request
 
 
 @dataclass(slots=True)
@@ -70,6 +71,48 @@ def check_own_ids(documents: Documents[Any], rows: Iterable[Row]) -> Iterator[Ro
         if row.get("id") is not None:
             check_own_id(documents, "id", key_in("id", row, None), row)
         yield row
+
+
+def refuse_former_keys(documents: Documents[Any], rows: Iterable[Row], column: str) -> Iterator[Row]:
+    """Yield the rows. Raise InvalidArgument if one is of a moved document, and `column` has the key that it has lost.
+
+    The same row may also be a copy from another collection, which only a read can tell.
+    """
+    waiting_rows: list[Row] = []
+    own_columns: dict[str, str] = {}  # by the foreign ids of the waiting rows
+    for row in rows:
+        own_column = "@id" if "@id" in row else "id"
+        own_id = row.get(own_column)
+        if isinstance(own_id, str) and _is_former_key(documents.prefix, row.get(column), own_id):
+            own_columns[own_id] = own_column
+        if not own_columns:
+            yield row
+            continue
+        waiting_rows.append(row)
+        if len(waiting_rows) == _WAITING_ROWS_MAX:
+            _refuse_moved(documents, own_columns, column)
+            yield from waiting_rows
+            waiting_rows.clear()
+            own_columns.clear()
+    _refuse_moved(documents, own_columns, column)
+    yield from waiting_rows
+
+
+def _is_former_key(prefix: str, cell: object, id: str) -> bool:
+    """Return whether an id is foreign, and has a cell's key after its prefix."""
+    if not is_foreign_id(prefix, id) or cell is None or cell == id:
+        return False
+    key = int(cell) if isinstance(cell, float) and cell.is_integer() else cell
+    return folded(id) == folded(id_of(id.partition("/")[0] + "/", str(key)))
+
+
+def _refuse_moved(documents: Documents[Any], own_columns: dict[str, str], column: str) -> None:
+    for (id, own_column), stored in zip(own_columns.items(), documents.find_many(own_columns), strict=True):
+        if stored is not None and stored.id == id:
+            raise InvalidArgument(
+                f"the key in the column '{column}' does not find document '{id}' in '{documents.name}', so its row "
+                f"would create a second one. Pass id='{own_column}'."
+            )
 
 
 def aliased_columns(rql: str) -> set[str]:

@@ -43,6 +43,7 @@ from pynori.api.row_identity import (
     check_own_ids,
     record_of,
     refuse_duplicates,
+    refuse_former_keys,
 )
 from pynori.documents.precise_times import PreciseTime
 from pynori.errors import ConcurrencyError, InvalidArgument
@@ -66,6 +67,8 @@ def put_table(
     vectors = {field.name for field in fields if id is None and shapes.is_vector(field.kind)}
     with closing(rows_of(table, vectors, columns)) as stream:  # An open stream blocks DuckDB's connection.
         rows: Iterator[Row] = stream
+        if key_column := id or documents.model.id_fields()[1]:
+            rows = refuse_former_keys(documents, rows, key_column)
         if columns is not None:
             rows = check_own_ids(documents, rows) if id == "id" else rows
             other_names = {} if id is None else _other_names(documents)

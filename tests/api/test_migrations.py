@@ -139,7 +139,7 @@ def shuffle_documents(seed, interrupted_ids):
                     case 2:
                         step.move(id, other_id)
                     case 3:
-                        step.move(id, collection=rand.choice(["Rows", "Others", "Thirds"]))
+                        step.move(id, collection=rand.choice(["Rows", "Others", "Thirds"]), full_ids=True)
                     case _ if (other := step.get(id.upper())) is not None:
                         other["seen"] = (row["n"], repr(other.get("seen")))
 
@@ -223,7 +223,7 @@ def test_extensions_follow_a_move_or_refuse_it(db):
     fill(db, 1).attachments("rows/0").put("file", b"content")
     with pytest.raises(errors.InvalidArgument, match="would be lost"):
         run(db, lambda row, step: step.move(row.id, "rows/new") and None)
-    run(db, lambda row, step: step.move(row.id, collection="Others") and None)
+    run(db, lambda row, step: step.move(row.id, collection="Others", full_ids=True) and None)
     assert db.get("rows/0").collection == "Others"
     assert db.get("rows/0").metadata["@attachments"][0]["Name"] == "file"
 

@@ -1,4 +1,4 @@
-"""The field of a class that stands for the id of its document. A read warns if the two disagree."""
+"""The field of a class that stands for the id of its document. A read checks that the two agree."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from uuid import UUID
 import msgspec
 
 from pynori.api.document import decode
+from pynori.api.keys import Key, is_foreign_id, is_key_of
 from pynori.api.mapping.shapes import FieldShape, Shape, bare, sole
 from pynori.api.names import folded
 from pynori.api.records import Stored, metadata_of
+from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -43,15 +45,23 @@ def optional_key_type(field: FieldShape) -> type | None:
 
 def require_number(field: FieldShape, value: object, stored: Stored) -> None:
     """Raise DocumentDoesNotFit if an object was read without a number, since its put would add a second document."""
-    key = value.get(field.name) if isinstance(value, dict) else getattr(value, field.attribute, None)
-    if key is not None or metadata_of(stored.json).is_projection:
+    if _key_in(field, value) is not None or metadata_of(stored.json).is_projection:
         return
-    refusal = DocumentDoesNotFit(
+    raise _misfit(
+        stored,
         f"the field '{field.attribute}' needs an integer key, got document '{stored.id}'. Declare the field as "
-        "`str | None`, or change the id with step.move() in a migration."
+        "`str | None`, or change the id with step.move() in a migration.",
     )
+
+
+def _key_in(field: FieldShape, value: object) -> object:
+    return value.get(field.name) if isinstance(value, dict) else getattr(value, field.attribute, None)
+
+
+def _misfit(stored: Stored, message: str) -> DocumentDoesNotFit:
+    refusal = DocumentDoesNotFit(message)
     vars(refusal)["document_id"] = stored.id
-    raise refusal
+    return refusal
 
 
 def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, stored: Stored) -> None:
@@ -69,20 +79,41 @@ def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, stored: Stored) 
         )
 
 
-def warn_if_misplaced(field: FieldShape, value: object, stored: Stored) -> None:
-    """Warn if the number or UUID in an object's id field leads to another document than the one that was read."""
+def check_fixed_key(field: FieldShape, value: object, stored: Stored) -> None:
+    """Check an id field that cannot receive the whole id, such as an integer, against the document that was read.
+
+    Raise DocumentDoesNotFit if the document has a foreign id, which is its only key. Warn of any other mismatch.
+    """
     key = getattr(value, field.attribute, None)
-    if type(key) is UUID:
-        text = msgspec.to_builtins(key)  # It is several times as fast as str().
-    elif type(key) is int:
+    if type(key) is int:
         text = str(key)
+    elif type(key) is UUID:
+        text = msgspec.to_builtins(key)  # It is several times as fast as str().
     else:
+        text = ""
+    prefix = id_prefix(stored.collection)
+    if stored.id == prefix + text:
         return
-    if stored.id.rpartition("/")[2] != text and _differs(stored, text):
+    if is_foreign_id(prefix, stored.id):
+        _require_whole_id(field, _key_in(field, value), stored)
+    if text and _differs(stored, text):
         warn_caller(
             f"the field '{field.attribute}' of an object does not match the id of its document, so a put would replace "
             "another document. Use update(), or correct the field or the id with a migration."
         )
+
+
+def _require_whole_id(field: FieldShape, key: object, stored: Stored) -> None:
+    if not isinstance(key, Key) or is_key_of(id_prefix(stored.collection), key, stored.id):
+        return
+    if stored.collection in ("", "@empty") or metadata_of(stored.json).is_projection:
+        return
+    raise _misfit(
+        stored,
+        f"the key {key!s:.60} in the field '{field.attribute}' does not find document '{stored.id}' in "
+        f"'{stored.collection}', so a put would create a second one. Declare the field as `str`, or give the id the "
+        f"prefix '{id_prefix(stored.collection)}' with step.move() in a migration.",
+    )
 
 
 def _differs(stored: Stored, key: str) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import METADATA, Document, body_of, has_assigned_expiry, own_metadata, set_ttl
-from pynori.api.keys import are_same_ids, collision
+from pynori.api.keys import are_same_ids, collision, has_prefix, id_of, ids_for, key_of
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
@@ -120,13 +120,16 @@ class MigrationStep:
         copy.is_created = False
         copy.was_deleted = True
 
-    def move(self, id: str, new_id: str | None = None, *, collection: str | None = None) -> str:
+    def move(self, id: str, new_id: str | None = None, *, collection: str | None = None, full_ids: bool = False) -> str:
         """Give a document another id, another collection or both, and return its id. It keeps its metadata.
+
+        An id that keeps the prefix of its former collection loses its key, which `full_ids=True` has to confirm.
 
         Raises:
             DocumentDoesNotExist: There is no such document.
-            AlreadyExists: Another document has the new id.
-            InvalidArgument: The id would change, and the document has attachments, counters or time series.
+            AlreadyExists: Another document has the new id, or its key in the new collection.
+            InvalidArgument: The id would change, and the document has attachments, counters or time series. Or
+                the document would lose its key.
         """
         source = self._copy_of(id)
         document = source.document
@@ -140,6 +143,10 @@ class MigrationStep:
             raise AlreadyExists(f"document '{id}' cannot move to '{new_id}', which already exists")
         if target is source and folded(collection) == folded(source.collection):
             return source.id
+        if not full_ids:
+            _refuse_lost_key(source, target.id, collection)
+        if folded(collection) != folded(source.collection):
+            self._refuse_shared_key(target.id, collection)
         if target is source:
             if stored is not None:
                 earlier = [name for name in document.metadata.get(FORMER_COLLECTIONS, ()) if name != stored.collection]
@@ -153,6 +160,17 @@ class MigrationStep:
             self.delete(id)
         _place(document, target, collection)
         return target.id
+
+    def _refuse_shared_key(self, id: str, collection: str) -> None:
+        """Raise AlreadyExists if a document of a collection has the key of an id, with or without the prefix."""
+        prefix = id_prefix(collection)
+        key = key_of(prefix, id)
+        for other_id in ids_for(prefix, key):
+            if folded(other_id) == folded(id) or not is_possible_id(other_id):
+                continue
+            other = self._copy_of(other_id)
+            if other.document is not None and folded(other.collection) == folded(collection):
+                raise AlreadyExists(f"document '{id}' cannot move to '{collection}', where '{other.id}' has its key")
 
     def _require_visit(self) -> None:
         if not self._workspace.is_visiting:
@@ -186,6 +204,19 @@ class MigrationStep:
 def _has_other_spelling(copy: Copy, id: str) -> bool:
     """Return whether the working copy for an id has a document whose own id differs from that in case."""
     return copy.document is not None and not are_same_ids(copy.collection, id, copy.id)
+
+
+def _refuse_lost_key(source: Copy, new_id: str, collection: str) -> None:
+    """Raise InvalidArgument if a document would take the prefix of its collection along to another one."""
+    prefix = id_prefix(source.collection)
+    if folded(collection) == folded(source.collection) or not has_prefix(prefix, new_id):
+        return
+    key = key_of(prefix, new_id)
+    raise InvalidArgument(
+        f"the key '{key}' would not find '{new_id}' in '{collection}', and a put under it would create a second "
+        f"document. Pass the new id '{id_of(id_prefix(collection), key)}' or, if your programs use only full ids, "
+        "full_ids=True."
+    )
 
 
 def _validate_collection(collection: object, id: str) -> str:

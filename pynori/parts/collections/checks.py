@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator, Sequence
 from hashlib import blake2b
-from typing import Final
 
 from pynori import limits
+from pynori.documents.collection_operations import Order
 from pynori.documents.numbers import id_prefix
 from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
 from pynori.text.filters import lower
-
-# In lower case, and with the suffix that chooses a shard.
-_GENERATED_FORM: Final = re.compile(r"(?P<number>\d+)-(?P<node>[a-z]{1,4})(\$.*)?")
-_ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
-_FIRST_NODE: Final = "a"
 
 
 async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> AsyncIterator[Row]:
@@ -30,26 +24,47 @@ async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> 
                 yield row
 
 
-async def refuse_chosen_keys(shards: Sequence[Shard], old_name: str, new_name: str) -> None:
-    """Refuse ids that consist of the old prefix and a key that the program has chosen, and may use again."""
-    prefix = lower(id_prefix(old_name))
-    last_number = max([await shard.last_number(prefix[:-1]) for shard in shards])
-    async for row in _rows_of(shards, old_name, has_json=False):
-        id = lower(row.id)
-        if id.startswith(prefix) and not _may_be_generated(id.rpartition("/")[2], last_number):
+def refuse_lost_keys(order: Order, rows: Sequence[Row]) -> None:
+    """Raise InvalidArgument if a rename would take away the key of a document, and its caller has not allowed that.
+
+    Nothing tells a generated key from a chosen one, and a program may have kept either.
+    """
+    if order.has_full_ids:
+        return
+    prefix = id_prefix(order.collection)
+    for row in rows:
+        if lower(row.id[: len(prefix)]) == lower(prefix):
             raise InvalidArgument(
-                f"rename() keeps the ids, so keys such as '{row.id[len(prefix) :]}' would not find '{row.id}' in "
-                f"'{new_name}', and a put would create a second document. If your programs use only full ids, pass "
-                "full_ids=True."
+                f"rename() keeps the ids, so the key '{row.id[len(prefix) :]}' would not find '{row.id}' in "
+                f"'{order.new_name}', and a put under it would create a second document. If your programs use only "
+                "full ids, and no class with an integer or a UUID as its id, pass full_ids=True. To keep the keys, "
+                "give the documents new ids with step.move() in a migration."
             )
 
 
-def _may_be_generated(key: str, last_number: int) -> bool:
-    """An import brings the ids of another database without its count, and those usually name its first node."""
-    if (form := _GENERATED_FORM.fullmatch(key)) is None:
-        return False
-    digits = form["number"]
-    return form["node"] == _FIRST_NODE or len(digits) == _ETAG_DIGIT_COUNT or int(digits) <= last_number
+async def check_keys(shards: Sequence[Shard], order: Order, new_name: str) -> None:
+    """Raise InvalidArgument if a rename would take a key away, or give two documents the same one."""
+    prefix = lower(id_prefix(new_name))
+    owners: dict[bytes, bool] = {}  # by the digest of each key under the new name: whether its id has the prefix
+
+    def note_key(id: str, is_moved: bool) -> None:
+        key = lower(id).removeprefix(prefix)
+        has_prefix = key != lower(id)
+        digest = blake2b(key.encode(), digest_size=16).digest()
+        # A document that another node moves meanwhile is seen twice, in the same form.
+        if owners.get(digest, has_prefix) != has_prefix and not key.startswith(prefix):
+            raise InvalidArgument(
+                f"the documents '{key}' and '{prefix}{key}' would have the same key in '{new_name}'. Delete one of "
+                "them, or give it another id with step.move() in a migration."
+            )
+        if is_moved:
+            owners[digest] = has_prefix
+
+    async for row in _rows_of(shards, order.collection, has_json=False):
+        refuse_lost_keys(order, [row])
+        note_key(row.id, is_moved=True)
+    async for row in _rows_of(shards, new_name, has_json=False):
+        note_key(row.id, is_moved=False)
 
 
 async def refuse_duplicates(shards: Sequence[Shard], rule: UniqueRule) -> None:

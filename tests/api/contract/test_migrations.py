@@ -24,7 +24,7 @@ def test_a_chain_is_rehearsed_and_then_splits_moves_and_deletes(db, monkeypatch)
             step.move(row.id, "rows/9")
             step.delete("ROWS/1")
         elif row["n"] == 2:
-            step.move(row.id, collection="Archive")
+            step.move(row.id, collection="Archive", full_ids=True)
         elif row["n"] == 4:
             step.delete(row.id)
             step.put(row.id, {"n": 40})

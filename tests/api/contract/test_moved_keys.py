@@ -1,0 +1,121 @@
+"""A move takes no key away unasked, and nothing that is read from a moved document is stored as a second one."""
+
+from dataclasses import asdict, make_dataclass
+from uuid import UUID
+
+import pydantic
+import pytest
+
+from pynori import Migration
+from pynori.errors import AlreadyExists, DocumentDoesNotFit, InvalidArgument
+
+FIXED_KEYS = [(int, 5), (int | None, 5), (UUID, UUID(int=5))]
+
+
+def order_classes(id_type):
+    fields = {"id": id_type, "n": int}
+    return make_dataclass("Order", fields.items()), pydantic.create_model("Order", **fields)
+
+
+def archive_order(db, kind, key):
+    """Store an order with a revision, and move it to `Archive` with its id, which is returned."""
+    orders = db.collection(kind, "Orders")
+    orders.keep_revisions()
+    id = orders.put(kind(id=key, n=1))
+    db.collection("Orders").rename("Archive", full_ids=True)
+    return id
+
+
+def contents(db):
+    return {document.id: document["n"] for document in db.collection("Archive")}
+
+
+def move_all(db, name, **choices):
+    def move(document, step):
+        step.move(document.id, collection="Archive", **choices)
+
+    db.migrate([Migration(name, "Orders", move)])
+
+
+@pytest.mark.parametrize("key", [5, "tea", "12-A", "0000000000000000012-A", None])
+def test_a_rename_takes_no_key_away_unasked(db, key):
+    orders = db.collection("Orders")
+    id = orders.put({"n": 1}, id=key)
+    with pytest.raises(InvalidArgument, match="full_ids=True"):
+        orders.rename("Archive")
+    assert (orders[orders.key_of(id)], contents(db)) == ({"n": 1}, {})
+
+
+def test_a_rename_that_keeps_all_keys_needs_no_confirmation(db):
+    for id in ("tea", "memos/5", "archive/6"):
+        db.put(id, {"n": 1}, collection="Orders")
+    assert db.collection("Orders").rename("Archive") == 3
+    assert db.collection("Archive").get_many(["tea", "memos/5", "archive/6"]) == [{"n": 1}] * 3
+
+
+@pytest.mark.parametrize(("moved", "present"), [("5", "archive/5"), ("archive/5", "5"), ("o/5", "archive/o/5")])
+def test_no_move_gives_two_documents_one_key(db, moved, present):
+    db.put(moved, {"n": 1}, collection="Orders")
+    db.put(present, {"n": 2}, collection="Archive")
+    with pytest.raises(InvalidArgument, match="the same key"):
+        db.collection("Orders").rename("Archive", merge=True, full_ids=True)
+    with pytest.raises(AlreadyExists, match="has its key"):
+        move_all(db, "move", full_ids=True)
+    assert contents(db) == {present: 2}
+
+
+@pytest.mark.parametrize("new_id", [None, "orders/5", "orders/6"])
+def test_a_migration_takes_no_key_away_unasked(db, new_id):
+    db.collection("Orders").put({"n": 1}, id=5)
+    with pytest.raises(InvalidArgument, match=r"'archive/[56]'.*full_ids=True"):
+        move_all(db, "move", new_id=new_id)
+    move_all(db, "move", new_id="archive/5")
+    assert db.collection("Archive")[5] == {"n": 1}
+
+
+def test_a_string_id_field_leads_back_to_its_moved_document(db):
+    plain, validated = order_classes(str)
+    id = archive_order(db, plain, "5")
+    archive = db.collection(plain, "Archive")
+    assert archive.put(archive.revisions(id)[0].value) == id
+    assert archive.put(plain(**asdict(archive[id]))) == id
+    archive = db.collection(validated, "Archive")
+    assert archive.put(validated.model_validate_json(archive[id].model_dump_json())) == id
+    assert contents(db) == {id: 1}
+
+
+@pytest.mark.parametrize(("id_type", "key"), FIXED_KEYS)
+def test_no_object_is_read_with_a_key_that_its_document_has_lost(db, id_type, key):
+    kinds = order_classes(id_type)
+    id = archive_order(db, kinds[0], key)
+    for kind in kinds:
+        archive = db.collection(kind, "Archive")
+        for read in (archive.get, archive.revisions, lambda _, archive=archive: list(archive)):
+            with pytest.raises(DocumentDoesNotFit, match="second one"):
+                read(id)
+        with pytest.raises(DocumentDoesNotFit, match="second one"):
+            archive.where(archive.fields.n == 1).first()
+        for change in (archive.update, archive.increment):
+            with pytest.raises(DocumentDoesNotFit, match="second one"):
+                change(id, n=2)
+    assert contents(db) == {id: 1}
+
+    def restore_key(document, step):
+        step.move(document.id, f"archive/{key}")
+
+    db.migrate([Migration("restore key", "Archive", restore_key)])
+    assert archive[key].id == key
+
+
+@pytest.mark.parametrize(("id_type", "key"), FIXED_KEYS)
+def test_a_table_of_moved_documents_is_not_stored_under_their_former_keys(db, id_type, key):
+    kind, _ = order_classes(id_type)
+    id = archive_order(db, kind, key)
+    typed, untyped = db.collection(kind, "Archive"), db.collection("Archive")
+    table = untyped.where().all().to_pandas()
+    for archive, column in ((typed, None), (typed, "id"), (untyped, "id")):
+        with pytest.raises(InvalidArgument, match="Pass id='@id'"):
+            archive.put_many(table, id=column)
+    assert untyped.put_many(table, id="@id") == [id]
+    assert contents(db) == {id: 1}
+    assert db.collection(kind, "Copies").put_many(table) == [f"copies/{key}"]
