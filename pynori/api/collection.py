@@ -654,14 +654,17 @@ class Collection[T]:
 
     @ordered("_database")
     def drop(self) -> int:
-        """Delete all documents of any class, and return their number. The unique rules and the schema stay.
+        """Delete all documents, and return their number. The unique rules and the schema stay.
 
         Attachments, counters and time series go with their documents. Revisions are treated as in any delete. The
         database finishes the work even if this call is interrupted, and spares documents that are written meanwhile.
+
+        Raises:
+            InvalidArgument: The class stands for only a part of the collection, as a subclass does.
         """
         from pynori.api import renaming
 
-        return renaming.drop(self._database, self.name)
+        return renaming.drop(self.documents)
 
     @ordered("_database")
     def rename(self, name: str, *, merge: bool = False, full_ids: bool = False) -> int:

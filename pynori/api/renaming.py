@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from pynori import limits
 from pynori.api.backend import Backend
-from pynori.api.connected import Connected
 from pynori.api.document import own_metadata
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
@@ -38,9 +37,16 @@ from pynori.runtime.time.clock import SystemClock
 _RETRY_MS: Final = 100
 
 
-def drop(database: Connected, name: str) -> int:
+def drop(documents: Documents[Any]) -> int:
+    database = documents.database
+    name = documents.name
     validate_name(name)
     database.refuse_in_transaction()
+    if documents.model.is_partial():
+        raise InvalidArgument(
+            f"drop() would also delete the documents of other classes in '{name}'. Call where().delete() for those of "
+            f"this class, or db.collection({name!r}).drop() for all."
+        )
     return _carry_out(database.backend, Order(_new_id(), name, allows_partial=database.options.allow_partial))
 
 
@@ -49,6 +55,11 @@ def rename(documents: Documents[Any], new_name: str, *, merge: bool, full_ids: b
     validate_name(documents.name)
     validate_name(new_name)
     database.refuse_in_transaction()
+    if documents.model.is_partial():
+        raise InvalidArgument(
+            f"rename() would also move the documents of other classes in '{documents.name}'. To move all, call it on "
+            f"db.collection({documents.name!r})."
+        )
     _, key_field = documents.model.id_fields()
     if key_field and folded(id_prefix(new_name)) != folded(documents.prefix):
         raise InvalidArgument(

@@ -1,6 +1,6 @@
 """Comparisons, `distinct`, `one`, hybrid search, `rename` and `drop` on every kind of database."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -237,3 +237,15 @@ def test_a_multi_master_database_drops_but_does_not_rename(db):
     with pytest.raises(InvalidArgument, match=r"multi-master.*strong"):
         old.rename("New")
     assert (old.drop(), len(old)) == (3, 0)
+
+
+def test_a_subclass_neither_drops_nor_renames_the_documents_of_other_classes(db):
+    animal = make_dataclass("Animal", [("name", str)])
+    dog = make_dataclass("Dog", [("tricks", int)], bases=(animal,))
+    animals = db.collection(animal, subclasses=[dog])
+    animals.put_many([animal("Tom"), dog("Rex", 2)])
+    dogs = db.collection(dog, "Animals")
+    for call in (dogs.drop, lambda: dogs.rename("Pets", full_ids=True)):
+        with pytest.raises(InvalidArgument, match="other classes"):
+            call()
+    assert animals.drop() == 2
