@@ -277,6 +277,19 @@ def test_a_second_rename_merges_only_on_request_and_with_equal_migrations(db):
     assert sorted(item["price"] for item in items) == [100, 200]
 
 
+@pytest.mark.parametrize(("source", "target"), [("Parts", "Items"), ("Items", "Parts")])
+def test_a_second_rename_does_not_take_a_half_of_one_that_has_failed(db, monkeypatch, source, target):
+    parts = fill(db)
+    before_step(monkeypatch, 2, fail)
+    with pytest.raises(InvalidArgument, match="Each document is in"):
+        parts.rename("Items")
+    for name in ("Parts", "Items"):
+        with pytest.raises(InvalidArgument, match="failed halfway"):
+            db.collection(name).rename("Others", merge=True)
+    db.collection(source).rename(target, merge=True)
+    assert db.collection(target).rename("Others") == 4
+
+
 def test_a_drop_ends_an_unfinished_rename(memory, monkeypatch):
     parts = fill(memory)
     before_step(monkeypatch, 2, fail)

@@ -14,7 +14,7 @@ from pynori.documents.collection_names import MIGRATIONS, forwarding_id, record_
 from pynori.documents.collection_operations import Order
 from pynori.documents.database import Database
 from pynori.documents.operation_marks import DROPS, MARK_PREFIXES, RENAMES, MarkBody, read_mark
-from pynori.errors import with_our_errors
+from pynori.errors import InvalidArgument, with_our_errors
 from pynori.parts.collections.contents import Row, Shard
 from pynori.text.filters import lower
 
@@ -55,6 +55,18 @@ async def marks_naming(shards: Sequence[Shard], collection: str) -> list[Row]:
     """Return the marks of the drops of a collection, and of the renames from and to its name."""
     rows = [row for shard in shards for prefix in MARK_PREFIXES for row in await shard.by_prefix(prefix)]
     return [row for row in rows if lower(collection) in read_mark(row.json).names]
+
+
+async def refuse_other_rename(shards: Sequence[Shard], order: Order) -> None:
+    """Raise InvalidArgument if a rename would carry off one half of another, which has failed. It may undo that one."""
+    for row in await marks_naming(shards, order.collection):
+        names = read_mark(row.json).names
+        if len(names) == len(order.names) and set(names) != set(map(lower, order.names)):
+            old_name, new_name = names
+            raise InvalidArgument(
+                f"the rename of '{old_name}' to '{new_name}' has failed halfway. First complete it by calling it "
+                f"again, or undo it by renaming '{new_name}' to '{old_name}' with merge=True."
+            )
 
 
 @with_our_errors

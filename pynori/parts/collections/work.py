@@ -39,7 +39,7 @@ from pynori.parts.catalog import catalog_of
 from pynori.parts.collections import checks, migrations, settings
 from pynori.parts.collections.contents import Cursor, Row, Shard, Survey, batch_of_moves
 from pynori.parts.collections.dependants import is_caused_by, refuse_dependants
-from pynori.parts.collections.marks import Mark, batch_of_stops, marks_naming
+from pynori.parts.collections.marks import Mark, batch_of_stops, marks_naming, refuse_other_rename
 from pynori.parts.collections.site import Site
 from pynori.parts.runner import Host
 from pynori.text.filters import lower
@@ -151,6 +151,8 @@ class StageWork:
         is_merge = lower(new_name) in collections
         has_begun = bool((await Mark.read(self._database, self._order)).change_vector)
         refuse_conflicts(self._order, surveys)
+        if not has_begun:
+            await refuse_other_rename(self._shards, self._order)
         if is_merge and not (has_begun or self._order.merges):
             if has_documents:
                 raise AlreadyExists(f"collection '{new_name}' already has documents. Drop it, or pass merge=True.")
