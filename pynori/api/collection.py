@@ -670,7 +670,7 @@ class Collection[T]:
     def rename(self, name: str, *, merge: bool = False, full_ids: bool = False) -> int:
         """Move all documents to a collection of another name, and return their number.
 
-        They keep their ids, attachments, counters, time series and revisions. Unique rules and the schema move too.
+        They keep their ids, attachments, counters, time series and revisions. Unique rules and the schema follow.
         Each document moves atomically, and the database finishes the work even if this call is interrupted. This object
         keeps the old name. Keys such as `7` or `1-A` stop finding the documents, which `full_ids=True` has to confirm.
 
@@ -681,9 +681,7 @@ class Collection[T]:
         """
         from pynori.api import renaming
 
-        count = renaming.rename(self.documents, name, merge=merge, full_ids=full_ids)
-        self._database.declare_again_at_use(self._declared_rules)
-        return count
+        return renaming.rename(self.documents, name, merge=merge, full_ids=full_ids)
 
     # ---- attachments, counters, time series and revisions
 

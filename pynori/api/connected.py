@@ -288,13 +288,6 @@ class Connected(Locked):
                     del self.declarations[declaration]
             self._update_has_declared()
 
-    def declare_again_at_use(self, rules: Sequence[Declared]) -> None:
-        """Have the next write to their own collection store some rules again, which a rename has moved."""
-        with self._lock:
-            self.declarations.update(dict.fromkeys(rules, False))
-            self._failed_rules |= set(rules)
-            self._update_has_declared()
-
     def pending_declarations(self) -> list[Declared]:
         return [declaration for declaration, is_stored in self.declarations.copy().items() if not is_stored]
 

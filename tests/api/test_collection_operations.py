@@ -61,7 +61,7 @@ def test_opening_a_folder_finishes_the_rename_of_a_killed_program(tmp_path):
     assert refused.returncode and "was interrupted" in refused.stderr and not refused.stdout
     with pynori.open(tmp_path / "db") as db:
         assert sizes(db) == (0, COUNT)
-        assert list(db.catalog()) == ["Items"]
+        assert sorted(db.catalog()) == ["Items", "Parts"]
         with pytest.raises(DuplicateValue):
             db.collection("Items").put({"number": 0})
 

@@ -326,9 +326,19 @@ def test_the_rules_of_an_empty_collection_move(memory):
     parts, items = map(memory.collection, ("Parts", "Items"))
     assert parts.rename("Items") == 0
     assert (parts.schema(), items.schema()) == (None, {"required": ["sku"]})
-    parts.put_many([{"sku": 1}, {"sku": 1}])
     with pytest.raises(DuplicateValue):
         items.put_many([{"sku": 1}, {"sku": 1}])
+
+
+def test_a_program_that_goes_on_writing_under_the_old_name_keeps_its_rule(url):
+    with pynori.open(url) as running, pynori.open(url) as renaming:
+        parts = running.collection("Parts", unique=["sku"])
+        parts.put({"sku": 1})
+        renaming.collection("Items", unique=["name"])
+        renaming.collection("Parts").rename("Items", full_ids=True)
+        parts.put_many([{"sku": 2, "name": "bolt"}, {"sku": 3, "name": "bolt"}])
+        with pytest.raises(DuplicateValue):
+            parts.put({"sku": 2})
 
 
 def test_a_rename_that_could_do_harm_moves_nothing(memory):
@@ -474,7 +484,7 @@ def test_a_rename_that_a_write_has_stopped_loses_nothing_and_says_how_to_go_on(d
     written.delete("rival")
     parts.rename("Items")
     assert_moved(db)
-    assert list(db.catalog()) == ["Items"]
+    assert sorted(db.catalog()) == ["Items", "Parts"]
 
 
 def test_an_encrypted_database_renames_and_drops_without_a_plain_name_in_its_files(tmp_path):

@@ -125,10 +125,10 @@ def copy_past_migrations(record: Record, old_name: str, new_name: str) -> dict[s
     return _catalog_field(record, catalog.merged(Catalog(collections={to_lower(new_name): moved})))
 
 
-def move_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
-    """As `copy_rules`, and leave no rules, classes or past migrations to the old name."""
+def move_rules(record: Record, old_name: str, new_name: str, lent_names: tuple[str, ...]) -> dict[str, Any]:
+    """As `copy_rules`, and leave the old name only its own unique rules, on which a running program may rely."""
     changed = copy_rules(record, old_name, new_name)
-    names = tuple(declaration.name for declaration in catalog_of(record).entry(old_name).declarations)
+    names = (*lent_names, *(index.name for index in catalog_of(record).entry(old_name).indexes))
     catalog = catalog_of({**record, **changed})
     classes = catalog.entry(old_name).classes
     removal = CatalogChange(old_name, removed=names, classes=ClassRecord(), replaced_classes=classes)

@@ -260,7 +260,9 @@ class StageWork:
         count = (await self._final_mark()).count + self._unmarked_count
         advanced = replace(self._operation, stage=Stage.ENDING, count=count)
         if self._new_name:
-            await self._advance(lambda record: (advanced, settings.move_rules(record, self._old_name, self._new_name)))
+            names = (self._old_name, self._new_name)
+            lent_names = self._operation.lent_to_old
+            await self._advance(lambda record: (advanced, settings.move_rules(record, *names, lent_names)))
         else:
             await self._advance(lambda _: (advanced, {}))
 

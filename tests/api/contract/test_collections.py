@@ -84,7 +84,9 @@ def test_a_renamed_collection_keeps_everything_and_its_rules_survive_a_drop(db):
         items.put({"sku": 2})
     with pytest.raises(SchemaViolation):
         items.put({})
-    parts.put_many([{"sku": 2}, {"sku": 2}, {}])
+    parts.put_many([{"sku": 2}, {"sku": 4}, {}])
+    with pytest.raises(DuplicateValue):
+        parts.put({"sku": 2})
 
     assert [items.drop(), items.drop(), len(parts)] == [7, 0, 3]
     assert items.revisions(ids[0], skip=2) == history
