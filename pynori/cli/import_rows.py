@@ -95,8 +95,7 @@ def command(
     pynori import people.csv --collection People --dry-run
     pynori import people.csv --database crm --collection People --id-field email
     pynori import prices.csv --database shop --collection Products --id-field sku --merge
-    pynori import orders.jsonl.gz --database shop --collection Orders --create
-    pynori import export.jsonl --database shop                     rows with @metadata
+    pynori import export.jsonl.gz --database shop                  rows with @metadata
     pynori import shop.ravendbdump --folder shop --create          into an embedded database
     pynori import postgresql://app@db/shop --table orders --database shop
     pynori import shop.sqlite --query 'select * from orders' --collection Orders --database shop

@@ -44,6 +44,10 @@ class Obstacle(Enum):
         "Correct those ids, or use another --id-field or --new-ids."
     )
     COLLECTION = "{rows} would get the id of a document of another collection, such as {example}. Use --new-ids."
+    FOREIGN = (
+        "{rows} would keep the id prefix of another collection, such as {example}, so that no key finds the document. "
+        "Use --id-field or --new-ids or, if your programs use only full ids, --full-ids."
+    )
     CONFLICT = "{rows} would overwrite a version that cannot be merged, such as {example}. Use --replace."
     DIFFERENT = (
         "{rows} would overwrite a stored document that differs, such as {example}. "
@@ -82,6 +86,7 @@ class Admission:
         self._ids = ids
         self._row_count = 0
         self._bare_ids: dict[int, str] = {}  # of the rows that are being planned, by their indexes
+        self._keyless: set[int] = set()  # the indexes of those that would lose their keys
         self._counts: Counter[Obstacle] = Counter()
         self._examples: dict[Obstacle, str] = {}
         # For each id that the file has in conflict and the database without: whether one of the versions is equal.
@@ -90,6 +95,7 @@ class Admission:
     def plan(self, rows: Sequence[Row]) -> list[Step]:
         """Return a step for each of the next rows."""
         self._bare_ids.clear()
+        self._keyless.clear()
         steps = [self._step_of(index, row) for index, row in enumerate(rows, self._row_count)]
         named = [step for step in steps if step.id and not step.reason]
         if self._target is not None and self._bare_ids:
@@ -103,8 +109,12 @@ class Admission:
             unique = [step for step, is_taken in zip(named, is_repeated, strict=True) if not is_taken]
             for step, stored in zip(unique, self._target.stored([step.id for step in unique]), strict=True):
                 if stored is not None:
+                    self._keyless.discard(step.index)  # Its document has no other key to lose.
                     self._compare(step, rows[step.index - steps[0].index], stored)
             self._compare_extensions(self._target, [step for step in steps if step.extension and not step.reason])
+        for step in named:
+            if step.index in self._keyless:
+                self._note(Obstacle.FOREIGN, step, excerpt(step.id))
         return steps
 
     def refusal(self) -> str:
@@ -135,6 +145,8 @@ class Admission:
             return step
         if self.maker.bare_id:
             self._bare_ids[index] = self.maker.bare_id
+        if self.maker.loses_key and not self._options.full_ids:
+            self._keyless.add(index)
         step.is_done = index < self._earlier.confirmed_count
         if not step.id and index >= self._earlier.count_without_ledger:
             step.mark = fingerprint(row)

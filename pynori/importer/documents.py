@@ -52,12 +52,14 @@ class DocumentMaker:
         self._decode_essentials = _essentials_decoder(self._id_name)
         self.has_own_collections = False  # whether a row has named its collection
         self.bare_id = ""  # the id of the latest row without the prefix, if the row has it so
+        self.loses_key = False  # whether the id of the latest row has the prefix of a collection that it leaves
         self._has_unwrapped = False
         self._has_used_own_ids = False
 
     def make(self, row: Row) -> tuple[str, bytes]:
         """Return the id and the body of a row's document. The id is "" if it needs a new one. Raises: Rejected."""
         self.bare_id = ""
+        self.loses_key = False
         if row.reason:
             raise Rejected(row.reason)
         text = row.text
@@ -144,6 +146,7 @@ class DocumentMaker:
         if options.collection is not None:
             metadata["@collection"] = self._collection
         id = "" if options.new_ids or options.id_field is not None else _id_text(metadata.get("@id"))
+        self.loses_key = options.collection is not None and _loses_key(id, own_collection, self.prefix)
         if not id:
             metadata.pop("@id", None)
             collection = _id_text(metadata.get("@collection"))
@@ -176,6 +179,13 @@ class DocumentMaker:
             return value
         self.bare_id = value
         return prefix + value
+
+
+def _loses_key(id: str, own_collection: str, new_prefix: str) -> bool:
+    """Return whether an id has a key in a row's own collection, which may be unknown, but not under a new prefix."""
+    if "/" not in id or lower(id).startswith(lower(new_prefix)) or own_collection.startswith("@"):
+        return False
+    return not own_collection or lower(id).startswith(lower(id_prefix(own_collection)))
 
 
 def _field_at(members: Members, path: str) -> msgspec.Raw | None:

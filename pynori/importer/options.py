@@ -25,6 +25,7 @@ class ImportOptions:
     collection: str | None = None
     id_field: str | None = None
     new_ids: bool = False
+    full_ids: bool = field(default=False, repr=False)  # It changes no row, so a run with it resumes one without.
     replace: bool = False
     merge: bool = False
     form: str | None = None
@@ -120,6 +121,8 @@ OPTIONS = (
     Option("id-field", "id_field", "NAME",
            "The field with the id, or a path such as key.id. '7' becomes 'people/7'."),
     Option("new-ids", "new_ids", "", "Give each row a new id, even if it has an @id or _id.", _switch),
+    Option("full-ids", "full_ids", "", "Keep an @id with another collection's prefix, although no key finds it.",
+           _switch),
     Option("replace", "replace", "", "Replace a stored document that has the id of a row, and differs.", _switch),
     Option("merge", "merge", "", "Write a row's fields into the stored document of its id, and keep the others.",
            _switch),

@@ -122,7 +122,7 @@ def test_only_classes_with_relatives_are_carried(place):
 def test_the_rules_follow_their_collection_on_both_sides(place):
     fill("source", "Staff")
     run("export", "--folder", "source", "--output", "all.jsonl")
-    assert_refused(place, "all.jsonl", "joins several collections", "--collection", "People")
+    assert_refused(place, "all.jsonl", "joins several collections", "--collection", "People", "--full-ids")
     run("export", "--folder", "source", "--collection", "staff", "--output", "staff.jsonl")
     assert "Users" not in Path("staff.jsonl").read_text()
     run("import", "staff.jsonl", *place.options, "--collection", "People", "--new-ids")
@@ -283,7 +283,7 @@ def test_an_import_into_the_default_collection_of_a_relative_is_refused(place):
     with pynori.open("chiefs") as db:
         db.collection(Chief).put(Chief("bob"), id=1)
     run("export", "--folder", "chiefs", "--output", "chiefs.jsonl")
-    result = CliRunner().invoke(cli, ["import", "chiefs.jsonl", *place.options, "--collection", "People"])
+    result = CliRunner().invoke(cli, ["import", "chiefs.jsonl", *place.options, "--collection", "People", "--full-ids"])
     assert result.exit_code != 0 and "would be read as Person" in result.output
     with pynori.open(place.address) as db:
         assert not db.collections()

@@ -124,7 +124,7 @@ def test_every_export_comes_back(server: Server, tmp_path: Path, way: str, seed:
 def test_projections_and_reports_come_back(server: Server, tmp_path: Path, way: str, query: str, row: Any) -> None:
     """They name no collection, and what describes a result is not stored."""
     file = server.export(server.create(awkward.documents(0)), way, tmp_path, query)
-    run("import", file, "--collection", "Rows", *server.where(copy := server.create({})))
+    run("import", file, "--collection", "Rows", "--full-ids", *server.where(copy := server.create({})))
     (stored,) = server.documents(copy).values()
     assert json.loads(stored) == row | {"@metadata": {"@collection": "Rows"}}
 

@@ -256,3 +256,12 @@ def test_a_row_with_a_bare_id_does_not_duplicate_its_document(place):
     numbers = {id: document["n"] for id, document in place.documents().items()}
     assert numbers == {"memos/2-A": 20, "7": 70, "8": 1, "rows/8": 80}
     assert place.documents()["memos/2-A"]["kept"]
+
+
+@pytest.mark.parametrize("text", ['{"n":1,"@metadata":{"@id":"orders/5","@collection":"Orders"}}', "@id,n\norders/5,1"])
+def test_an_import_into_another_collection_takes_no_key_away_unasked(place: Place, text: str) -> None:
+    assert "--full-ids" in place.load(text, "refused", collection="Archive")
+    assert place.documents() == {}
+    place.load(text, collection="Archive", full_ids="")
+    place.load(text, collection="Archive")
+    assert place.documents() == {"orders/5": {"n": 1}}
