@@ -54,7 +54,7 @@ def test_opening_a_folder_finishes_the_rename_of_a_killed_program(tmp_path):
     with pynori.open(tmp_path / "db") as db:
         fill(db, ["number"])
     with dying_holder(tmp_path) as holder:
-        holder.communicate(b"db.collection('Parts').rename('Items', full_ids=True)")
+        holder.communicate(b"db.collection('Parts').rename('Items')")
     assert holder.returncode == -signal.SIGKILL
     export = [sys.executable, "-m", "pynori", "export", "--folder", tmp_path / "db"]
     refused = subprocess.run(export, capture_output=True, text=True, check=False)
@@ -95,7 +95,7 @@ def test_the_count_is_right_when_the_server_or_the_leader_is_killed(tmp_path, no
         database = cluster.create(shard_count, node_count, Settings=STRONG)
         with pynori.open(f"{database.url}/{database.name}", timeout=120) as db:
             parts, items = fill(db), db.collection("Items")
-            assert survive(lambda: parts.rename("Items", full_ids=True)) == COUNT
+            assert survive(lambda: parts.rename("Items")) == COUNT
             assert sizes(db) == (0, COUNT)
             assert survive(items.drop) == COUNT
             assert sizes(db) == (0, 0)
@@ -137,7 +137,7 @@ def test_a_mark_without_an_operation_lets_a_rename_be_completed(db):
     db.collection("Items").put({})
     mark_id = "@migrations/@renames/Parts/@to/Items/@mark"
     db.put(mark_id, {"Names": ["parts", "items"]}, collection="@migrations")
-    assert parts.rename("Items", full_ids=True) == COUNT
+    assert parts.rename("Items") == COUNT
     assert db.get(mark_id) is None
 
 

@@ -101,7 +101,7 @@ def test_writes_during_a_rename_are_kept(db, monkeypatch):
 
     parts = fill(db)
     before_step(monkeypatch, 2, write)
-    assert parts.rename("Items", full_ids=True) == 4
+    assert parts.rename("Items") == 4
     assert_moved(db)
     assert sorted(item["number"] for item in db.collection("Items")) == [0, 1, 4, 20]
 
@@ -152,7 +152,7 @@ def test_revisions_stay_readable_after_the_document_is_replaced(memory):
     parts, items = memory.collection("Parts"), memory.collection("Items")
     parts.keep_revisions()
     id = parts.put({"number": 1})
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     items.put({"number": 2}, id=id)
     assert [revision.value["number"] for revision in items.revisions(id)] == [2, 1, 1]
     assert memory.collection("Others").revisions(id) == []
@@ -213,7 +213,7 @@ def test_a_rename_pushes_no_revision_out(memory):
     id = parts.put({"number": 1})
     parts.update(id, number=2)
     history = parts.revisions(id)
-    parts.rename("Things", full_ids=True)
+    parts.rename("Things")
     memory.collection("Things").rename("Items")
     assert memory.collection("Items").revisions(id) == history
 
@@ -245,7 +245,7 @@ def test_the_migrations_of_a_dropped_collection_do_not_count_for_its_successor(d
     with pytest.raises(InvalidArgument, match="has run in 'Items'"):
         parts.rename("Items")
     db.delete("@migrations/Items/to_cents")
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     assert (items.migrate(to_cents), others.migrate(to_cents)) == (1, 0)
 
 
@@ -255,7 +255,7 @@ def test_a_migration_that_has_finished_under_another_name_does_not_run_again(mem
     _, id = parts.put_many([{"price": 1}, {}])
     with pytest.raises(KeyError):
         parts.migrate(to_cents)
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     items.update(id, price=2)
     items.migrate(to_cents)
     items.rename("Parts")
@@ -265,7 +265,7 @@ def test_a_migration_that_has_finished_under_another_name_does_not_run_again(mem
 def test_a_second_rename_merges_only_on_request_and_with_equal_migrations(db):
     parts, items = map(db.collection, ("Parts", "Items"))
     parts.put({"price": 1})
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     parts.put({"price": 2})
     with pytest.raises(AlreadyExists):
         parts.rename("Items")
@@ -273,7 +273,7 @@ def test_a_second_rename_merges_only_on_request_and_with_equal_migrations(db):
     with pytest.raises(InvalidArgument, match="to_cents"):
         parts.rename("Items", merge=True)
     parts.migrate(to_cents)
-    assert parts.rename("Items", merge=True, full_ids=True) == 1
+    assert parts.rename("Items", merge=True) == 1
     assert sorted(item["price"] for item in items) == [100, 200]
 
 
@@ -301,8 +301,8 @@ def test_a_drop_ends_an_unfinished_rename(memory, monkeypatch):
         parts.rename("Items")
 
 
-@pytest.mark.parametrize("key", [7, "parts/tea", "12-A", None])
-def test_keys_are_refused_without_a_class_too(memory, key):
+@pytest.mark.parametrize("key", [7, "parts/tea", "12-A"])
+def test_chosen_keys_are_refused_without_a_class_too(memory, key):
     parts = memory.collection("Parts")
     parts.put({}, id=key)
     with pytest.raises(InvalidArgument, match="full_ids"):
@@ -365,7 +365,7 @@ def test_asyncio_renames_and_drops(url):
     async def run():
         async with pynori.aopen(url) as db:
             await db.collection("Parts").put_many([{"a": 1, "b": 2}, {"a": 2, "b": 2}])
-            assert await db.collection("Parts").rename("Items", full_ids=True) == 2
+            assert await db.collection("Parts").rename("Items") == 2
             items = db.collection("Items")
             P = items.fields
             assert await items.where(P.a < P.b).one() == {"a": 1, "b": 2}

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Sequence
 from hashlib import blake2b
+from typing import Final
 
 from pynori import limits
 from pynori.documents.collection_operations import Order
@@ -12,6 +14,10 @@ from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
 from pynori.text.filters import lower
+
+# In lower case, and with the suffix that chooses a shard.
+_GENERATED_FORM: Final = re.compile(r"(?P<number>[0-9]+)-[a-z]{1,4}(\$.*)?")
+_ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
 
 
 async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> AsyncIterator[Row]:
@@ -24,22 +30,38 @@ async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> 
                 yield row
 
 
-def refuse_lost_keys(order: Order, rows: Sequence[Row]) -> None:
-    """Raise InvalidArgument if a rename would take away the key of a document, and its caller has not allowed that.
+class LostKeys:
+    """Finds the documents whose chosen keys a rename would take away."""
 
-    Nothing tells a generated key from a chosen one, and a program may have kept either.
-    """
-    if order.has_full_ids:
-        return
-    prefix = id_prefix(order.collection)
-    for row in rows:
-        if lower(row.id[: len(prefix)]) == lower(prefix):
-            raise InvalidArgument(
-                f"rename() keeps the ids, so the key '{row.id[len(prefix) :]}' would not find '{row.id}' in "
-                f"'{order.new_name}', and a put under it would create a second document. If your programs use only "
-                "full ids, and no class with an integer or a UUID as its id, pass full_ids=True. To keep the keys, "
-                "give the documents new ids with step.move() in a migration."
-            )
+    def __init__(self, shards: Sequence[Shard], order: Order) -> None:
+        self._shards = shards
+        self._order = order
+        self._prefix = lower(id_prefix(order.collection))
+        self._last_number = 0  # The collection is known to have given out the numbers up to this one.
+
+    async def refuse(self, rows: Sequence[Row]) -> None:
+        """Raise InvalidArgument for a document with a chosen key, unless the rename's caller has allowed that."""
+        if self._order.has_full_ids:
+            return
+        for row in rows:
+            id = lower(row.id)
+            if id.startswith(self._prefix) and not await self._is_generated(id.removeprefix(self._prefix)):
+                raise InvalidArgument(
+                    f"rename() keeps the ids, so the key '{row.id[len(self._prefix) :]}' would not find '{row.id}' in "
+                    f"'{self._order.new_name}', and a put under it would create a second document. If your programs "
+                    "use only full ids, and no class with an integer or a UUID as its id, pass full_ids=True. To keep "
+                    "the keys, give the documents new ids with step.move() in a migration."
+                )
+
+    async def _is_generated(self, key: str) -> bool:
+        """Return whether a key has a number that the database has given out. A put returns such an id in full."""
+        if (form := _GENERATED_FORM.fullmatch(key)) is None:
+            return False
+        if len(form["number"]) == _ETAG_DIGIT_COUNT:
+            return True
+        if int(form["number"]) > self._last_number:
+            self._last_number = max([await shard.last_number(self._prefix[:-1]) for shard in self._shards])
+        return int(form["number"]) <= self._last_number
 
 
 async def check_keys(shards: Sequence[Shard], order: Order, new_name: str) -> None:
@@ -60,8 +82,9 @@ async def check_keys(shards: Sequence[Shard], order: Order, new_name: str) -> No
         if is_moved:
             owners[digest] = has_prefix
 
+    lost_keys = LostKeys(shards, order)
     async for row in _rows_of(shards, order.collection, has_json=False):
-        refuse_lost_keys(order, [row])
+        await lost_keys.refuse([row])
         note_key(row.id, is_moved=True)
     async for row in _rows_of(shards, new_name, has_json=False):
         note_key(row.id, is_moved=False)

@@ -18,6 +18,7 @@ from pynori_core.writer import copy_batch, encode_claims
 from pynori import limits
 from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.database import Database
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX
 from pynori.documents.revisions import members_of
 from pynori.documents.trial import try_batch
 from pynori.documents.unique_reports import first_duplicate
@@ -105,6 +106,7 @@ class Contents:
             "survey": self._survey,
             "by prefix": self._by_prefix,
             "page": self._page,
+            "last number": self._last_number,
             "check rules": self._check_rules,
             "try moves": self._try_moves,
             "try claims": self._try_claims,
@@ -146,6 +148,12 @@ class Contents:
                 if len(rows) == count or size_bytes >= limits.PUT_MANY_SIZE_BYTES:
                     return Page(rows, Cursor(database.id, etag), is_full=True)
         return Page(rows, Cursor(database.id, etag), is_full=False)
+
+    async def _last_number(self, tag: str) -> int:
+        """Return the highest number that HiLo or a folder may have put into an id with this tag."""
+        rows = [row for row in await self._by_prefix(ID_PREFIX + tag) if lower(row.id) == lower(ID_PREFIX + tag)]
+        number = msgspec.json.decode(rows[0].json).get("Max") if rows else None
+        return max(self._database.position(POSITION_PREFIX + tag), number if isinstance(number, int) else 0)
 
     async def _check_rules(self, names: Sequence[str]) -> None:
         """Raise DuplicateValue if the writer knows of two documents in one of these collections that break a rule."""
@@ -207,6 +215,9 @@ class Shard:
         """Return the next documents of a collection, in the order of their last change."""
         rows, end, is_full = await self._call("page", collection, cursor, count, has_json)
         return Page(list(map(Row._make, rows)), Cursor(*end), is_full)
+
+    async def last_number(self, tag: str) -> int:
+        return int(await self._call("last number", tag))
 
     async def check_rules(self, names: Sequence[str]) -> None:
         await self._call("check rules", names)

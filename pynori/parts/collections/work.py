@@ -295,7 +295,7 @@ class StageWork:
         if not mark.is_own:
             await self._confirm()
         if self._new_name:
-            checks.refuse_lost_keys(self._order, rows)  # They may have been written since the check.
+            await checks.LostKeys(self._shards, self._order).refuse(rows)  # They may be newer than the check.
             batch = await asyncio.to_thread(batch_of_moves, rows, self._new_name)
             mark.advance(batch, len(rows))
             validates = settings.has_own_schema(self._site.record(), self._old_name, self._new_name)

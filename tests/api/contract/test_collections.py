@@ -70,7 +70,7 @@ def test_a_renamed_collection_keeps_everything_and_its_rules_survive_a_drop(db):
     assert parts.count("sku > 0") == 7
 
     parts = db.collection("Parts")
-    assert [parts.rename("Items", full_ids=True), parts.rename("Items")] == [7, 0]
+    assert [parts.rename("Items"), parts.rename("Items")] == [7, 0]
     items = db.collection("Items")
     assert (len(parts), parts.count("sku > 0"), parts.schema(), items.migrate(double)) == (0, 0, None, 0)
     assert items.revisions(ids[0]) == history
@@ -109,7 +109,7 @@ def test_a_batched_delete_follows_changes_but_not_a_move(db):
     assert [result.deleted for result in batch.results[1:]] == [True, False, True, True, False]
     with db.batch() as batch:
         old.delete(moved, batch=batch)
-        old.rename("New", full_ids=True)
+        old.rename("New")
     assert not batch.results[0].deleted
     assert list(db.collection("New")) == [{"n": 2}]
 
@@ -122,7 +122,7 @@ def test_a_spared_document_keeps_its_unique_value(db):
     old = db.collection("Old", unique=["n"])
     batch = db.batch()
     old.delete(old.put({"n": 1}), batch=batch)
-    old.rename("New", full_ids=True)
+    old.rename("New")
     db.collection("New").put({"n": 1}, batch=batch)
     with pytest.raises(DuplicateValue):
         batch.commit()
@@ -147,9 +147,9 @@ def test_a_merge_stores_no_duplicate(db, ruled):
     old.put_many([{"n": 1}, {"n": 2}])
     rival = new.put({"n": 2})
     with pytest.raises(DuplicateValue, match="cannot be merged"):
-        old.rename("New", merge=True, full_ids=True)
+        old.rename("New", merge=True)
     new.update(rival, n=3)
-    assert old.rename("New", merge=True, full_ids=True) == 2
+    assert old.rename("New", merge=True) == 2
     with pytest.raises(DuplicateValue):
         new.put({"n": 1})
 
@@ -174,7 +174,7 @@ def test_a_merge_does_not_bring_a_rule_over_duplicates_in_the_target(db):
     for number in range(4):  # so that some pair is on two shards
         rival = new.put({"n": 2}, id=number)
         with pytest.raises(DuplicateValue):
-            old.rename("New", merge=True, full_ids=True)
+            old.rename("New", merge=True)
         assert "New" not in db.catalog()
         db.delete(rival)
 
@@ -190,8 +190,8 @@ def test_a_rule_binds_the_collection_that_takes_the_place_of_a_renamed_one(db):
     goods = db.collection("Goods", unique=["sku"])
     goods.put({"sku": "a"})
     db.collection("Fresh").put({"sku": "b"})
-    goods.rename("Former", full_ids=True)
-    db.collection("Fresh").rename("Goods", full_ids=True)
+    goods.rename("Former")
+    db.collection("Fresh").rename("Goods")
     with pytest.raises(DuplicateValue):
         goods.put({"sku": "b"})
 
@@ -208,7 +208,7 @@ def test_a_finished_migration_does_not_run_again_on_a_copy_that_is_renamed_into_
     with pytest.raises(InvalidArgument, match=r"db\.put\('@migrations/Staging/cents'"):
         staging.rename("Tariffs")
     db.put("@migrations/Staging/cents", db.get("@migrations/Tariffs/cents"))
-    staging.rename("Tariffs", full_ids=True)
+    staging.rename("Tariffs")
     assert (live.migrate(to_cents, name="cents"), list(live)) == (0, [{"price": 200}])
 
 
@@ -217,7 +217,7 @@ def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     old.put_many([{"n": 1}, {"n": 1}])
     new = db.collection("New", unique=["n"])
     with pytest.raises(DuplicateValue):
-        old.rename("New", full_ids=True)
+        old.rename("New")
     assert (len(old), len(new)) == (2, 0)
     assert list(db.catalog()) == ["New"]
 
@@ -225,11 +225,7 @@ def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
 @pytest.mark.parametrize("connect", ["strong shards"], indirect=True)
 def test_shards_with_several_copies_rename_and_drop(db):
     db.collection("Old").put_many({} for _ in range(8))
-    assert [
-        db.collection("Old").rename("New", full_ids=True),
-        db.collection("New").drop(),
-        len(db.collection("New")),
-    ] == [8, 8, 0]
+    assert [db.collection("Old").rename("New"), db.collection("New").drop(), len(db.collection("New"))] == [8, 8, 0]
 
 
 @pytest.mark.parametrize("connect", ["multi-master"], indirect=True)
