@@ -98,7 +98,7 @@ def test_the_names_travel_on_with_the_next_export(source, new_place, exported):
 
 @pytest.mark.parametrize("exported", ["one.jsonl --collection tariffs", "all.jsonl"])
 def test_the_names_follow_the_rows_into_another_collection(source, new_place, exported):
-    with move(source, new_place(), exported, "--collection Prices").open() as db:
+    with move(source, new_place(), exported, "--collection Prices --full-ids").open() as db:
         assert choices(db, [Migration("to/cents", "Prices", to_cents)])
         db.migrate([Migration("to/cents", "Tariffs", to_cents)])
 
