@@ -181,6 +181,10 @@ class Admission:
                 self._note(Obstacle.COLLECTION, step, f"{excerpt(step.id)} of {excerpt(stored.collection)}")
         elif step.is_done:
             return
+        elif stored.json is not None and step.id.startswith(ID_PREFIX) and collection_of(step.body) == "@hilo":
+            step.id = stored.id  # A tag is case-insensitive, and the higher number wins.
+            step.expected = stored.change_vector
+            step.is_done = highest_number(stored.json) >= highest_number(step.body)
         elif stored.id != step.id:
             self._note(Obstacle.SPELLING, step, f"{excerpt(step.id)} for {excerpt(stored.id)}")
         elif stored.json is None:
@@ -195,9 +199,6 @@ class Admission:
     def _compare_contents(self, step: Step, row: Row, stored: bytes) -> None:
         options, receipts = self._options, self._earlier.receipts
         is_chosen = options.replace or options.merge
-        if step.id.startswith(ID_PREFIX) and collection_of(step.body) == "@hilo":  # The higher number wins.
-            step.is_done = highest_number(stored) >= highest_number(step.body)
-            return
         if options.merge:
             step.unmerged_digest = content_digest(step.body)
             step.body = merged(stored, step.body, row.blank_names)

@@ -113,14 +113,18 @@ def check_rules(rules: CarriedRules, options: ImportOptions, plan: Plan, target:
             )
 
 
-def store_history(rules: FileRules, options: ImportOptions, target: Target) -> None:
-    """Have the target store what has happened to the rows. Raises BrokenFile if it has no catalog of its own."""
+def store_migrations(rules: FileRules, options: ImportOptions, target: Target) -> None:
+    """Have the target store the migrations of the rows. Raises BrokenFile if it has no catalog of its own."""
     if (migrations := rules.migrations()).collections:
         try:
             target.import_rules(RulesOrder(CarriedRules(catalog=migrations)))
         except Refused as error:
             if not options.no_rules:
                 raise BrokenFile(str(error)) from None
+
+
+def store_numbers(rules: FileRules, options: ImportOptions, target: Target) -> None:
+    """Have the target skip the numbers of the source. Call this after the rows, which may have HiLo documents."""
     if options.new_ids or options.id_field is not None:  # The ids of the source do not reach the target.
         return
     for tag, number in rules.numbers.items():

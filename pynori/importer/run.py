@@ -27,7 +27,7 @@ from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.resume import Place, Resume
 from pynori.importer.rows import EMPTY, BrokenFile, Row, batches, excerpt
-from pynori.importer.rules import check_rules, store_history, store_rules
+from pynori.importer.rules import check_rules, store_migrations, store_numbers, store_rules
 from pynori.importer.scratch import IdSet
 from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
@@ -81,7 +81,7 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             _make_plan(reader, admission, plan, observer)
             if rules := admission.maker.rules.chosen():
                 check_rules(rules, reader.options, plan, target, place.cover)
-            store_history(admission.maker.rules, reader.options, target)
+            store_migrations(admission.maker.rules, reader.options, target)
             observer.begun()
             for note in filter(None, [*reader.facts(), resume.note, *admission.maker.notes()]):
                 observer.note(note)
@@ -93,6 +93,7 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             for segment in plan.segments():
                 run.store(segment.steps)
                 observer.progress(counts, segment.position)
+            store_numbers(admission.maker.rules, reader.options, target)
             if rules:
                 store_rules(rules, reader.options, target)
             resume.finish(keep_ledger=counts.rejected > 0)

@@ -34,3 +34,11 @@ def test_a_repeated_import_does_not_lower_the_number(new_place, imported):
     given_out = put_lines(target, 50)
     move(source, target, "all.jsonl", imported)
     assert put_lines(target, 1)[0] > max(given_out)
+
+
+def test_a_whole_export_can_follow_that_of_one_collection(new_place):
+    put_lines(source := new_place(), 2)
+    target = move(source, new_place(), "one.jsonl --collection orderlines")
+    given_out = put_lines(source, 50)
+    move(source, target, "all.jsonl")
+    assert put_lines(target, 1)[0] > max(given_out)
