@@ -88,7 +88,9 @@ def test_only_a_new_entry_delays_the_second_copy_of_a_database_without_a_consist
         command("database.create", 2, record=record, factor=1, candidates=["A"], away=[]),
         command("database.topology", 1, name="db", topology=grown.stored, expected_index=4),
     ]
-    assert records.instances(apply_log(entries)[-1]["changes"]["records db"]) == instances
+    changes = apply_log(entries)[-1]["changes"]
+    assert records.instances(changes["records db"]) == instances
+    assert protocol or changes["creating db"] == {"nodes": ["A", "B"]}  # as on the nodes that applied it in 0.4.0
 
 
 def test_a_command_that_is_no_longer_proposed_counts_only_in_a_stored_entry():

@@ -119,17 +119,18 @@ def _apply_with_level(command: Command, view: View, fields: Fields, index: int) 
     earlier_level = levels.level_of(view)
     result = kept_notes.apply_without_outdating(command, view, fields, index)
     view.changes.pop(("cluster", held_names.KEY), None)
+    _drop_field(view, "creating", "added")
     if earlier_level < levels.OF_0_4:
-        _forget_spellings(view)
+        _drop_field(view, "deleting", "folders")  # Below level 5, a note had one spelling.
         levels.note_command(view, command.name, command.version, fields, index)
     return result
 
 
-def _forget_spellings(view: View) -> None:
-    """Drop `folders` from the notes of deletions that a command has written. Below level 5, they had one spelling."""
-    for (table, key), note in list(view.changes.items()):
-        if table == "deleting" and note is not None:
-            view.put(table, key, {field: value for field, value in note.items() if field != "folders"})
+def _drop_field(view: View, table: str, later_field: str) -> None:
+    """Drop a field that its release did not have from the notes that a command has written to a table."""
+    for (changed_table, key), note in list(view.changes.items()):
+        if changed_table == table and isinstance(note, dict):
+            view.put(table, key, {field: value for field, value in note.items() if field != later_field})
 
 
 def _once(view: View, fields: Fields, index: int) -> tuple[int, Any]:
