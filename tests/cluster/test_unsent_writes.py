@@ -385,10 +385,15 @@ def test_a_forced_removal_erases_no_write_that_the_instance_takes_afterwards(tmp
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("consistency", ["eventual", "strong"])
 @pytest.mark.parametrize("subcommand", ["remove-node", "repair"])
-def test_force_does_not_erase_a_folder_for_which_the_instance_was_refused(tmp_path, monkeypatch, subcommand):
+def test_force_does_not_erase_a_folder_that_was_refused(tmp_path, monkeypatch, subcommand, consistency):
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch)
+        if consistency == "strong":  # The conversion waits until node C has confirmed its removal.
+            await start_again(a, c)
+            await command(a, "database", "consistency", "db", consistency)
+            await c.stop()
         await command(a, "database", "add-node", "db", "C")
         await start_again(a, c)
         await until(lambda: "may have writes" in refusal_on(c))

@@ -294,7 +294,9 @@ def _without_strong_hand_over(
 ) -> Wait | Delete:
     """Decide the removal of a strong instance that is not compared. Unless another one is current, its files stay."""
     if confirmed := [holder for holder in complete if survey.reports[holder].is_confirmed]:
-        return Delete(confirmed[0], None if terms.force and not terms.keeps_files else survey.vector(confirmed[0]))
+        # A promotable may have refused a folder from the time when the database was multi-master.
+        is_erased = terms.force and not terms.keeps_files and tag not in survey.topology.promotables
+        return Delete(confirmed[0], None if is_erased else survey.vector(confirmed[0]))
     if terms.force or tag in survey.topology.promotables or (survey.is_disabled and terms.is_lost and complete):
         return Delete(keeper, "", f"any writes to {survey.title} that only node {tag} has, which stay in its files")
     if not complete:

@@ -277,7 +277,7 @@ class DatabaseFiles:
             return False
         if self._is_kept(name):
             return True
-        if self._state.records.instances(name) == [self._state.node_tag]:
+        if self._state.records.instances(name) == [self._state.node_tag] and not self.has_unsent_writes(name):
             return False
         # A strong instance takes a copy in any case, and keeps the earlier files if they may have more.
         return self._is_own(name) and (self.can_merge(name) or self.has_unsent_writes(name))
