@@ -189,6 +189,8 @@ def test_the_folder_of_a_node_that_has_left_the_cluster_is_not_merged_unasked(
                 mark.unlink()
         await a.server.nodes.add(c.server.url)
         await until(lambda: c.state.records.has("db") and a.server.sharding.network.is_reachable("C"))
+        if is_marked:
+            await until(lambda: {"old-files/db", "unsent-writes"} & keys_of_problems(c))
         if has_unsent_write:
             with pytest.raises(OperationFailed, match="may have writes"):
                 await a.server.databases.add_instance("db", "C", None)

@@ -117,6 +117,10 @@ class DatabaseFiles:
         path = self.path(name)
         return path is not None and any(filesystem.exists(path / mark) for mark in (_LEFT_OVER, _UNSENT))
 
+    def is_own_left_over(self, name: str) -> bool:
+        """Return whether a folder is left over from the multi-master database that has its name now."""
+        return self.is_left_over(name) and self.can_merge(name) and self._is_own(name)
+
     def _is_in_the_way(self, name: str) -> bool:
         """Return whether a new instance must not take over the folder of its name, if that is of another group.
 

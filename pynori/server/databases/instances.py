@@ -36,6 +36,7 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.earlier_folders import describe_choices
+from pynori.server.databases.old_copies import describe_old_files
 from pynori.server.databases.ongoing import TASK_TYPES, tasks_of
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
@@ -61,6 +62,7 @@ class Instances:
         self._with_unsent_writes: set[str] = (
             set()
         )  # names of deleted instances whose files have writes that the others lack
+        self._left_over: set[str] = set()  # names of multi-master databases whose folders have stayed at a removal
         state.listen(self._state_changed)
         state.recovery.doubt.listen(self._follow_doubt)
         state.recovery.incarnations.on_superseded = self._follow_all_records
@@ -75,7 +77,7 @@ class Instances:
                 instance.follow()
         for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated
             if table == "records":
-                self._note_unsent_mark(key)
+                self._note_marks(key)
                 opened, _ = self._databases.look_up(key)
                 if opened is not None:
                     opened.follow()
@@ -91,13 +93,15 @@ class Instances:
             elif table == "cluster" and key.startswith(kept_files.COVERED_PREFIX):
                 self._start_check_of_kept(key.removeprefix(kept_files.COVERED_PREFIX))
 
-    def _note_unsent_mark(self, key: str) -> None:
-        """Report a marked folder again if its database is back, as after this node has left and joined its cluster."""
+    def _note_marks(self, key: str) -> None:
+        """Report the marked folder of a database that has no instance here, as after this node has joined again."""
         if self._is_absent(key):
             name = self._state.records.shared(key)["DatabaseName"]
             with contextlib.suppress(OSError):  # Nothing may keep this node from following the cluster's state.
                 if self._files.has_unsent_writes(name):
                     self._with_unsent_writes.add(name)
+                elif self._files.is_own_left_over(name):
+                    self._left_over.add(name)
 
     def _start_check_of_kept(self, name: str) -> None:
         """Look for unsent writes in the kept files of an instance that was removed without a hand-over."""
@@ -374,7 +378,9 @@ class Instances:
         self._with_unsent_writes = {
             name for name in self._with_unsent_writes if records.has(name) and self._files.exist(name)
         }
-        return [self._describe_unsent(name) for name in sorted(self._with_unsent_writes) if not records.is_here(name)]
+        self._left_over = {name for name in self._left_over if self._is_absent(name) and self._files.exist(name)}
+        unsent = [self._describe_unsent(name) for name in sorted(self._with_unsent_writes) if not records.is_here(name)]
+        return unsent + [describe_old_files(path) for path in map(self._files.path, sorted(self._left_over)) if path]
 
     def _describe_unsent(self, name: str) -> Problem:
         tag = self._state.node_tag
@@ -399,9 +405,8 @@ class Instances:
         await self._files.sweep()
         self._files.migrate_folder_names()
         for name in filter(self._is_absent, self._state.records.names()):
-            if self._files.has_unsent_writes(name):
-                self._with_unsent_writes.add(name)
-            else:
+            self._note_marks(to_lower(name))
+            if name not in self._with_unsent_writes:
                 self._start_check_of_kept(name)
 
         async def open_one(name: str) -> None:

@@ -167,10 +167,8 @@ class OldCopies:
     def problems(self) -> list[Problem]:
         """Remind the operator of the folders that were put aside, until they are gone."""
         self.kept_folders = set(filter(os.path.exists, self.kept_folders))
-        text = "holds earlier files of a database, perhaps with writes that it lacks"
-        advice = "Read it with `pynori export --folder`, and delete it when you no longer need it."
         return [
-            Problem(f"old-files/{folder.name}", f"the folder {folder} {text}", advice, severity=Severity.HINT)
+            describe_old_files(folder)
             for folder in sorted(self.kept_folders)
             if not self._state.records.has(folder.name)  # A database may have such a name.
         ]
@@ -292,6 +290,13 @@ class OldCopies:
         return await reopen_with_new_id(
             database, shared_etag, is_fed, indexes, self._clock, self._rand, self._check_running
         )
+
+
+def describe_old_files(folder: Path) -> Problem:
+    """Return the hint at a folder that no instance uses."""
+    text = f"the folder {folder} holds earlier files of a database, perhaps with writes that it lacks"
+    advice = "Read it with `pynori export --folder`, and delete it when you no longer need it."
+    return Problem(f"old-files/{folder.name}", text, advice, severity=Severity.HINT)
 
 
 async def begin_recovery(database: Database) -> None:
