@@ -56,7 +56,7 @@ export const OPTIONS: FieldSpec[] = [
   { name: "format", label: "Format", options: [DETECT, "csv", "json", "jsonl", "xlsx", "parquet"] },
   { name: "text", label: "All values as text", type: "checkbox" },
   { name: "new-ids", label: "New ids for all rows", type: "checkbox" },
-  { name: "full-ids", label: "Keep ids of another collection", type: "checkbox" },
+  { name: "full-ids", label: "Keep ids with another prefix", type: "checkbox" },
   { name: "plain-json", label: "Keep MongoDB's wrappers", type: "checkbox" },
   { name: "allow-partial", label: "Accept stale or partial query results", type: "checkbox" },
   { name: "no-rules", label: "Ignore the rules of an export", type: "checkbox" },
