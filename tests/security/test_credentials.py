@@ -102,7 +102,7 @@ def test_only_a_client_with_pem_works_without_the_extra(certificates: Certificat
         uvloop.run(Server.start(Settings(run_in_memory=True, **certificates.settings)))
 
 
-@pytest.fixture
+@contextlib.contextmanager
 def warnings_are_errors():
     """The garbage of earlier tests is collected first, since its unclosed files would warn in this one."""
     gc.collect()
@@ -110,9 +110,9 @@ def warnings_are_errors():
         yield
 
 
-@pytest.mark.usefixtures("warnings_are_errors")
 @settings(max_examples=3, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 @given(seed=strategies.integers())
+@warnings_are_errors()  # Only the body, because Hypothesis warns about itself at its first use in a process.
 def test_malformed_certificates_are_refused(certificates: Certificates, seed: int) -> None:
     """Damage raises InvalidArgument and nothing else, and no changed certificate bears its issuer's signature."""
     rand, own = random.Random(seed), certificates.server
