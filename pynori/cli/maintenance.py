@@ -314,7 +314,7 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     with server_at(address if is_reached else url, CALL_WAIT_MS) as client:
         response = client.call("POST", with_query(route, name=name, force=to_lower(str(force)), **passed_on))
         say_losses(response.get("Losses", ()))
-        say(f"the files were deleted, and node {name_of(response['From'])} sends a new copy")
+        say(f"the instance was removed, and node {name_of(response['From'])} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: to_lower(each) == to_lower(name)))
     say(f"node {name_of(node)} has a new copy of {describe_group(name)}")
 

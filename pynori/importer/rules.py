@@ -3,8 +3,8 @@
 The target is asked twice. Before anything is written, it refuses rules that it could not take. After the last row it
 stores them, as it does those of a dump, so that a schema does not reject a document that is older than it.
 
-The *history* in the same member says what has happened to the documents. It binds no write, so it is stored before the
-first row, where it also covers an interrupted import, and `--no-rules` does not leave it out.
+The *history* in the same member says what has happened to the documents. It binds no write, so `--no-rules` does not
+leave it out. Its migrations are stored before the first row, to cover an interrupted import, and its numbers last.
 """
 
 from __future__ import annotations

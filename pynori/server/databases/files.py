@@ -293,7 +293,7 @@ class DatabaseFiles:
         if self.has_unsent_writes(name):
             return True
         covered = self._state.files.kept_covered(name)
-        # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
+        # An outdated folder without a vector was handed over. Earlier releases have outdated none.
         if covered is None and self._state.files.kept_on(name).get(self._state.node_tag, 0) < 0:
             return False
         if covered is None and self.can_merge(name):
