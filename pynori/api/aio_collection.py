@@ -31,6 +31,7 @@ from pynori.api.unique import Duplicates, RuleFields, Unique
 from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 if TYPE_CHECKING:
+    from pynori.api.bulk import Captured
     from pynori.api.schemas import SchemaReport
 
 
@@ -201,7 +202,7 @@ class AsyncCollection[T]:
         from pynori.api.bulk import capture
 
         documents = self.sync.documents
-        feed: _Feed[Any] = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
+        feed = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
 
         def put_all() -> list[str]:
             documents.model.prepare_to_store()  # Its requests must not block the event loop, which captures the values.
@@ -294,13 +295,13 @@ class AsyncCollection[T]:
         return await self._calls.write(self.sync.delete, id, expected_change_vector=expected_change_vector, batch=into)
 
 
-class _Feed[T]:
+class _Feed:
     """Turns an async iterator into a blocking one, for `put_many` in its thread.
 
     The thread asks the event loop for a chunk of items at a time. `close` cancels the pending request.
     """
 
-    def __init__(self, source: AsyncIterator[T], capture: Callable[[T], T], capture_may_block: bool) -> None:
+    def __init__(self, source: AsyncIterator[Any], capture: Callable[[Any], Captured], capture_may_block: bool) -> None:
         self._source = source
         self._capture = capture
         self._capture_may_block = capture_may_block
@@ -313,16 +314,18 @@ class _Feed[T]:
         self._is_closed = True
         self._stop()
 
-    def items(self) -> Iterator[T]:
-        async def next_part() -> tuple[list[T], Exception | None]:
-            part: list[T] = []
+    def items(self) -> Iterator[Any]:
+        async def next_part() -> tuple[list[Captured], Exception | None]:
+            part: list[Captured] = []
+            size_bytes = 0
             try:
                 async for each in self._source:
                     if self._capture_may_block:
                         part.append(await asyncio.to_thread(self._capture, each))
                     else:
                         part.append(self._capture(each))
-                    if len(part) == limits.SCAN_DOCUMENTS_STEP:
+                    size_bytes += part[-1].size_bytes
+                    if len(part) == limits.SCAN_DOCUMENTS_STEP or size_bytes >= limits.PUT_MANY_SIZE_BYTES:
                         break
             except Exception as error:
                 return part, error

@@ -6,7 +6,7 @@ fast path, `_plan`, each of whose steps handles the whole chunk. All others go t
 Only one transaction is committed at a time, so the stored rows are always the first ones. While a server commits it,
 the next one is encoded and *staged*: the server receives and parses it, but does not write it yet. An iterator is not
 read ahead, since it may block or depend on the earlier writes. It may also change an object that it has yielded, so
-each of its values is *captured* at once: encoded, with its key.
+each of its values is *captured* at once: encoded, with its key. Its chunks also end at a size in bytes.
 
 A key may also name a *bare id* (`keys.py`), which is nearly always free. Each transaction checks that it still is.
 """
@@ -56,12 +56,16 @@ _REFUSALS = (ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded)
 
 
 @dataclass(slots=True)
-class _Captured:
+class Captured:
     """A value of an iterator, as it was when it was yielded."""
 
     receiver: Any  # the object that gets the document's id, or None
     members: Members | bytes
     key: Key | None
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.members if isinstance(self.members, bytes) else to_json(self.members))
 
 
 class _Encoded(NamedTuple):
@@ -113,9 +117,9 @@ def key_in(column: str, value: Any, members: Members | None) -> Key:
     return key
 
 
-def capture(documents: Documents[Any], column: str | None, value: Any) -> _Captured:
+def capture(documents: Documents[Any], column: str | None, value: Any) -> Captured:
     """Return what to store for a value, which later changes of the value do not affect."""
-    if type(value) is _Captured:  # It comes from an async iterator.
+    if type(value) is Captured:  # It comes from an async iterator.
         return value
     model = documents.model
     members = model.usual_text(value) or model.members(value)
@@ -125,7 +129,18 @@ def capture(documents: Documents[Any], column: str | None, value: Any) -> _Captu
         key = documents.own_key(value)
     else:
         key = key_in(column, value, members_of(members) if isinstance(members, bytes) else members)
-    return _Captured(value if model.id_attribute or model.numbers_ids else None, members, key)
+    return Captured(value if model.id_attribute or model.numbers_ids else None, members, key)
+
+
+def _take_chunk(rows: Iterator[Any]) -> Iterator[Any]:
+    """Yield the next rows of an iterator. Captured ones end with the row that reaches the size of a transaction."""
+    size_bytes = 0
+    for row in islice(rows, limits.PUT_MANY_DOCUMENTS):
+        yield row
+        if type(row) is Captured:
+            size_bytes += row.size_bytes
+            if size_bytes >= limits.PUT_MANY_SIZE_BYTES:
+                return
 
 
 def _receivers(values: list[Any]) -> list[Any]:
@@ -133,7 +148,7 @@ def _receivers(values: list[Any]) -> list[Any]:
 
     An object that an iterator uses for several rows gets no id, or its later rows would replace that document.
     """
-    if type(values[0]) is not _Captured:
+    if type(values[0]) is not Captured:
         return values
     uses = Counter(id(row.receiver) for row in values)
     for row in values:
@@ -168,6 +183,7 @@ class BulkPut:
         self._known_values = values if type(values) in CONTAINERS else ()
         self._rows = iter(values)
         self._reads_ahead = reads_ahead
+        self._received_ids: set[str] = set()  # that were generated for the objects of an iterator, and given to them
         self._ahead: Chunk | None = None  # the next chunk, if it has been read
         self._staging_error: Exception | None = None  # It is raised after the write that was under way.
 
@@ -178,10 +194,13 @@ class BulkPut:
         last_row = None
         try:
             while (chunk := self._next_chunk()).values:
-                if type(last_row) is _Captured:
+                if type(last_row) is Captured:
                     self._take_id_back(last_row, chunk.values)
+                    self._refuse_received_ids(chunk.values)
                 self._store(chunk)
                 last_row = chunk.values[-1]
+                if type(last_row) is Captured:
+                    self._note_received_ids(chunk.values)
         except Exception as error:
             error.add_note(f"This is {self._describe_row()}, counted from 1. {self._describe_stored(error)}")
             raise
@@ -193,7 +212,7 @@ class BulkPut:
     def _describe_progress(self) -> str:
         return f"The first {len(self.ids):,} rows are stored, and those of one more write may be."
 
-    def _take_id_back(self, last_row: _Captured, rows: list[_Captured]) -> None:
+    def _take_id_back(self, last_row: Captured, rows: list[Captured]) -> None:
         """Extend the rule of `_receivers` to an object whose first use was the last row of the previous chunk."""
         receiver = last_row.receiver
         if receiver is None or last_row.key is not None:
@@ -204,6 +223,25 @@ class BulkPut:
                 row.key = None
                 with next_transaction():
                     self._documents.model.forget_id(receiver)
+
+    def _note_received_ids(self, rows: list[Captured]) -> None:
+        pairs = zip(rows, self.ids[-len(rows) :], strict=True)
+        self._received_ids.update(id for row, id in pairs if row.key is None and row.receiver is not None)
+
+    def _refuse_received_ids(self, rows: list[Captured]) -> None:
+        """Raise InvalidArgument if an iterator may have reused an object that has got an id in an earlier chunk.
+
+        Only keeping all objects would tell such a row from one that is meant to replace that document.
+        """
+        if not self._received_ids:
+            return
+        for number, row in enumerate(rows, len(self.ids) + 1):
+            if row.key is not None and (id := self._documents.id_of(row.key)) in self._received_ids:
+                self._row = number
+                raise InvalidArgument(
+                    f"the row has the id '{id}', which this call has generated for an earlier row, and would replace "
+                    "that document. Yield a new object for each row."
+                )
 
     def _describe_row(self) -> str:
         first = len(self.ids) + 1
@@ -265,7 +303,10 @@ class BulkPut:
     def _read_chunk(self) -> Chunk:
         chunk = Chunk([])
         try:
-            chunk.values.extend(islice(self._rows, limits.PUT_MANY_DOCUMENTS))
+            if self._known_values:  # They are in memory anyway.
+                chunk.values.extend(islice(self._rows, limits.PUT_MANY_DOCUMENTS))
+            else:
+                chunk.values.extend(_take_chunk(self._rows))
         except Exception as error:
             chunk.error = error
         return chunk
@@ -321,7 +362,7 @@ class BulkPut:
     def _encode(self, values: Sequence[Any]) -> _Encoded | None:
         """Return a chunk in the form for the fast path, or None. This has no effects."""
         documents = self._documents
-        if type(values[0]) is _Captured:
+        if type(values[0]) is Captured:
             return self._encode_captured(values)
         if self._column is None and documents.model.shapes and documents.model.has_id:
             return self._encode_with_own_keys(values)
@@ -334,7 +375,7 @@ class BulkPut:
         except msgspec.DecodeError, TypeError, ValueError:
             return None
 
-    def _encode_captured(self, rows: Sequence[_Captured]) -> _Encoded | None:
+    def _encode_captured(self, rows: Sequence[Captured]) -> _Encoded | None:
         texts = [row.members for row in rows if isinstance(row.members, bytes)]
         if len(texts) < len(rows):
             return None
@@ -454,7 +495,7 @@ class BulkPut:
         keys: list[Key | None] = []
         members: list[Members | bytes | None] = []
         self._is_about_all = False
-        are_captured = type(values[0]) is _Captured
+        are_captured = type(values[0]) is Captured
         texts = model.usual_texts(values) if self._column is None and not are_captured else None
         for self._row, value in enumerate(values, stored_before + 1):
             if are_captured:

@@ -170,6 +170,55 @@ def test_an_object_may_be_reused_from_the_last_row_of_a_transaction_on(memory: p
     assert [path.steps[0] for path in paths] == list(range(8))
 
 
+def test_a_reused_object_never_replaces_the_document_of_an_earlier_transaction(memory: pynori.Database) -> None:
+    pool = [Path([0]) for _ in range(4)]
+
+    def rows():
+        for number in range(8):
+            pool[number % 4].steps[0] = number
+            yield pool[number % 4]
+
+    paths = memory.collection(Path)
+    with pytest.raises(InvalidArgument, match=r"(?s)Yield a new object.*row 5,.*The first 3 rows are stored"):
+        paths.put_many(rows())
+    assert [path.steps[0] for path in paths] == [0, 1, 2]
+
+
+@pytest.mark.parametrize("metadata", [{}, {"@metadata": {"origin": "test"}}])
+def test_an_iterator_is_read_in_steps_of_bytes(db: pynori.Database, monkeypatch, metadata) -> None:
+    monkeypatch.setattr(limits, "PUT_MANY_DOCUMENTS", 4096)
+    monkeypatch.setattr(limits, "PUT_MANY_SIZE_BYTES", 2500)
+    notes = db.collection("Notes")
+    stored_counts = []
+
+    def rows():
+        for _ in range(7):
+            stored_counts.append(len(notes))
+            yield {"text": "x" * 1000, **metadata}
+
+    assert len(notes.put_many(rows())) == len(notes) == 7
+    assert stored_counts == [0, 0, 0, 3, 3, 3, 6]
+
+
+def test_an_async_iterator_is_read_in_steps_of_bytes(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "PUT_MANY_DOCUMENTS", 4096)
+    monkeypatch.setattr(limits, "PUT_MANY_SIZE_BYTES", 2500)
+    stored_counts = []
+
+    async def rows(notes):
+        for _ in range(7):
+            stored_counts.append(await notes.count())
+            yield {"text": "x" * 1000}
+
+    async def main() -> None:
+        async with pynori.aopen("mem://") as db:
+            notes = db.collection("Notes")
+            assert len(await notes.put_many(rows(notes))) == 7
+
+    asyncio.run(main())
+    assert stored_counts == [0, 0, 0, 3, 3, 3, 6]
+
+
 @dataclass
 class Blocking:
     number: int
