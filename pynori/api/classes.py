@@ -28,6 +28,7 @@ from pynori.api.mapping.relatives import ancestors_of, tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.models import ClassModel, Model, model_of
 from pynori.api.names import NAMES_CACHED, folded
+from pynori.api.rule_readings import rule_as_read
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.classes import ClassRecord, FormerName, distinct
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
@@ -101,9 +102,16 @@ class Classes:
         return [model for (name, _), model in self._models.items() if folded(collection) in (name, "")]
 
     def record_use(self, model: CollectionModel[Any], use: Use) -> ClassRecord:
-        """Record what a use of a class declares, and return the record that holds for this program."""
+        """Record what a use of a class declares, and return the record that holds for this program.
+
+        Raises UnfitRule for a write of a class that gives a unique field another type or default than its rule has.
+        """
         require_thread()
-        record = self._look_up(model.name)
+        entry = self._database.backend.catalog(model.name).entry(model.name)
+        if use > Use.READ:
+            for rule in entry.rules:
+                rule_as_read(model.kind, rule, entry.classes)
+        record = entry.classes
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
         record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))

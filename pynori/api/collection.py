@@ -424,12 +424,14 @@ class Collection[T]:
             new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
                 return id
-        rules = rules_on(wanted, self._database.unique_rules(self.name))
+        self._database.declare(self.name)
+        entry = self._database.backend.catalog(self.name).entry(self.name)
+        rules = rules_on(wanted, entry.rules)
         if not rules:
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
-        upsert = Upsert(self.documents, rules[0], value, members)
+        upsert = Upsert(self.documents, rules[0], entry.classes, value, members)
         if key is None:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
         return upsert.run(lambda: upsert.put_under(key, partial(self._put_by_key, value, members, key)))

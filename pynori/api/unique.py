@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from pynori.api.backend import Load
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
-from pynori.documents.unique_rules import FieldReading, FieldType, Path, UnfitRule, UniqueRule, value_under
+from pynori.api.rule_readings import joined_path, split_path
+from pynori.documents.unique_rules import FieldType, Path, UnfitRule, UniqueRule, value_under
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 if TYPE_CHECKING:
@@ -63,10 +64,12 @@ def rule_of(documents: Documents[Any], given: RuleFields | Unique) -> UniqueRule
     """Return the rule for one entry of `unique=`, with all that the class knows. Raises InvalidArgument."""
     fields = {_names_of(documents, field): field for field in _listed(given)}
     rule = bare_rule_of(documents, given)
-    if not documents.model.shapes:  # A dict may have the dots in a key, as from a flattened table.
-        is_dotted = {path: isinstance(field, str) and len(path) > 1 for path, field in fields.items()}
-        return rule.with_readings(
-            {path: FieldReading(other_paths=((".".join(path),),) if is_dotted[path] else ()) for path in fields}
+    if not documents.model.shapes:
+        return rule.with_other_paths(
+            {
+                path: [joined_path(path) if isinstance(field, str) else split_path(path)]
+                for path, field in fields.items()
+            }
         )
     from pynori.api.unique_classes import changes_case, describe_field  # slow to import
 
@@ -116,8 +119,8 @@ def _path_of(documents: Documents[Any], field: str | Field) -> FieldPath:
 
     root = documents.root
     path = reduce(FieldPath.child, field.split("."), root) if isinstance(field, str) else path_of(field, root)
-    if path.is_fanned_out:
-        raise InvalidArgument(f"a unique field must not lead through a list, got '{path.title}'")
+    if path.is_fanned_out or path.is_list:
+        raise InvalidArgument(f"a unique field must not be a list or lead through one, got '{path.title}'")
     return path
 
 

@@ -11,13 +11,16 @@ from types import SimpleNamespace
 from typing import Annotated, Any, Final, NamedTuple
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from pynori.api.mapping import codec, dumpers, shapes
+from pynori.api.mapping.relatives import ancestors_of
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen
 from pynori.api.values import adapted_value, to_json
 from pynori.documents.unique_rules import FieldReading, FieldType, Path
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, UnknownField
 from pynori.letters import to_lower, to_upper
 from pynori.runtime.time.builtin import Builtin
 
@@ -72,6 +75,29 @@ def describe_field(root: FieldPath, path: FieldPath) -> ClassField:
     other_paths = tuple(names for names in map(names_of, path.spellings) if names != names_of(path))
     reading = FieldReading(_type_of(path), default, other_paths)
     return ClassField(reading, _may_be_time(path.kind), is_interpreted and not (path.is_id or path.receives_key))
+
+
+def reading_at(kind: Any, names: Path) -> FieldReading:
+    """Return how a class reads what documents have under some names. It is empty if that is none of its fields."""
+    root = FieldPath(kind, "", kind)
+    path = root
+    try:
+        for name in names:
+            holders = filter(None, map(shapes.shape_of, shapes.options_of(path.kind)))
+            fields = (field for base in holders for shape in base.family() for field in shape.fields)
+            path = path.child(next((field.attribute for field in fields if field.name == name), name))
+        reading = describe_field(root, path).reading if names_of(path) == names else FieldReading()
+    except InvalidArgument, UnknownField:
+        return FieldReading()
+    return replace(reading, default="") if _overrides_default(kind, path.steps[0].attribute) else reading
+
+
+def _overrides_default(kind: Any, attribute: str) -> bool:
+    """Return whether a class has another default than a superclass, from which the rule may then have its own."""
+    bases = list(filter(None, map(shapes.shape_of, shapes.options_of(kind))))
+    ancestors = ancestors_of([base for base in bases if base.library != "typed dict"])
+    owners = [shape for shape in (*bases, *ancestors) if attribute in shape.by_attribute]
+    return len({_default_text(shape, shape.by_attribute[attribute]) for shape in owners} - {""}) > 1
 
 
 def _type_of(path: FieldPath) -> FieldType:

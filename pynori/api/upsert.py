@@ -4,6 +4,9 @@ A database with one writer does that by itself (`upsert_in_database`). Elsewhere
 The object is first written as a document of its own. If that is refused as a duplicate, the error names the *owner*,
 which is the document that has the value. The owner is then read, and replaced only if it is still in that version,
 since another writer may change it meanwhile. After such a conflict, the upsert starts again.
+
+A rule may read more than its caller does, such as a former name that now means another field. An owner is replaced
+only if the caller reads the same value in it.
 """
 
 from __future__ import annotations
@@ -30,11 +33,21 @@ from pynori.api.querying.finding import find_clause
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.rule_readings import readings_of, rule_as_read
 from pynori.api.values import moment_of, to_json
 from pynori.api.write_order import stop_if_cancelled
+from pynori.documents.classes import ClassRecord
 from pynori.documents.edits import Tree
 from pynori.documents.finds import ALL_MATCHES, BRANCHES_MAX, TESTS_MAX, ColumnReading, FindPlan, ListRule, with_page
-from pynori.documents.unique_rules import FieldReading, FieldType, Path, UniqueRule, UpsertRequest, value_under
+from pynori.documents.unique_rules import (
+    FieldReading,
+    FieldType,
+    Path,
+    UniqueRule,
+    UpsertRequest,
+    have_one_value,
+    value_under,
+)
 from pynori.errors import (
     AlreadyExists,
     CollectionMismatch,
@@ -68,7 +81,15 @@ def upsert_in_database(
     assert command.body is not None
     id_field, kept_field = model.id_fields()
     request = UpsertRequest(
-        documents.name, rule.paths, msgspec.Raw(command.body), id, free_id, id_field, kept_field, model.has_relatives
+        documents.name,
+        rule.paths,
+        msgspec.Raw(command.body),
+        id,
+        free_id,
+        id_field,
+        kept_field,
+        model.has_relatives,
+        readings_of(model.kind, rule.paths),
     )
     upserted = None
     try:
@@ -88,10 +109,13 @@ def upsert_in_database(
 class Upsert:
     """One call of `Collection.upsert`, by a unique rule, for a value whose JSON has these `members`."""
 
-    def __init__(self, documents: Documents[Any], rule: UniqueRule, value: Any, members: Members) -> None:
+    def __init__(
+        self, documents: Documents[Any], rule: UniqueRule, record: ClassRecord, value: Any, members: Members
+    ) -> None:
         self._documents = documents
         self._database = documents.database
         self._rule = rule
+        self._own_rule = rule_as_read(documents.model.kind, rule, record)
         self._fields = rule.fields
         self._value = value
         self._members = members
@@ -181,10 +205,27 @@ class Upsert:
             raise error
         return live[0] if live else None
 
+    def _require_own_reading(self, id: str, owner_json: bytes) -> None:
+        """Raise DuplicateValue if only a name that the caller does not read gives a document the value."""
+        json = to_json(self._members)
+        if have_one_value(self._rule, json, owner_json) and not have_one_value(self._own_rule, json, owner_json):
+            name = self._rule.name
+            error = DuplicateValue(
+                f"upsert() does not replace document '{id}', because only another name of {', '.join(self._fields)} "
+                f"gives it the same value under the rule '{name}'. Migrate the field or, if that name now has another "
+                f"meaning, remove the rule with db.delete_index('{name}') and declare it again.",
+                id,
+                list(self._fields),
+            )
+            error.rule = name
+            raise error
+
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""
         model = self._documents.model
         self._documents.require_own_class(id)
+        if theirs:
+            self._require_own_reading(id, to_json(theirs))
         members = dict(self._members)
         if self._lacks_number:  # An attempt to create a document may have left the number of another id here.
             members.pop(model.id_fields()[1], None)

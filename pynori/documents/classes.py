@@ -79,11 +79,15 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
 
     def successors_of(self, rule: UniqueRule) -> Iterator[UniqueRule]:
         """Yield a rule under the names that the classes write, if those differ."""
-        for paths in product(*map(self._later_paths, rule.paths)):
+        for paths in product(*map(self.later_paths, rule.paths)):
             if paths != rule.paths and len(set(paths)) == len(paths):
-                yield rule.renamed(dict(zip(rule.paths, paths, strict=True)))
+                new_paths = dict(zip(rule.paths, paths, strict=True))
+                # Each name on a path is read by itself, so a document may mix the old and the new ones.
+                mixed = {new: product(*zip(new, old, strict=True)) for old, new in new_paths.items()}
+                yield rule.renamed(new_paths).with_other_paths(mixed)
 
-    def _later_paths(self, path: Path) -> set[Path]:
+    def later_paths(self, path: Path) -> set[Path]:
+        """Return the paths under which the classes write a field that has or had this one."""
         paths = {path}
         for former in self.former_names:  # Those of outer fields come first.
             old = (*former.path[:-1], former.name)

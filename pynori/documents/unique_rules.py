@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, StrEnum, auto
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
@@ -167,6 +167,19 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
             is_interpreted=self.is_interpreted or declared.is_interpreted,
         )
 
+    def as_read_with(self, readings: Sequence[FieldReading]) -> UniqueRule:
+        """Return this rule without the other paths that a caller with these readings does not know.
+
+        Raises UnfitRule if the caller gives a field another type or default.
+        """
+        own = dict(zip(self.paths, readings, strict=True))
+        self.widened_by(self.with_readings(own))
+        narrowed = {}
+        for path, reading in self.readings_by_path.items():
+            known_paths = tuple(other for other in reading.other_paths if other in own[path].other_paths)
+            narrowed[path] = replace(reading, other_paths=known_paths)
+        return self.with_readings(narrowed)
+
     def _disagreement(self, path: Path, subject: str, stored: str, declared: str) -> UnfitRule:
         return UnfitRule(
             f"the rule '{self.name}' has the {subject} {stored:.60} for '{'.'.join(path)}', got {declared:.60}. Make "
@@ -182,6 +195,14 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
         time_paths = frozenset(new_paths[path] for path in self.time_paths if path in new_paths)
         rule = UniqueRule(self.collection, tuple(sorted(readings)), self.ignores_case, time_paths)
         return rule.with_readings(readings)
+
+    def with_other_paths(self, other_paths: Mapping[Path, Iterable[Path]]) -> UniqueRule:
+        """Return this rule with further paths for its fields, which count before those that it has."""
+        readings = self.readings_by_path
+        for path, others in other_paths.items():
+            further = tuple(other for other in others if other != path)
+            readings[path] = replace(readings[path], other_paths=further).with_paths(readings[path].other_paths)
+        return self.with_readings(readings)
 
     def with_later_names(self, rules: Iterable[UniqueRule]) -> UniqueRule:
         """Return this rule with the paths to which other rules say that its fields with a default have moved.
@@ -224,6 +245,12 @@ def value_under(rule: UniqueRule, document_json: bytes) -> bytes | None:
     return _values_of(rule).read(document_json)
 
 
+def have_one_value(rule: UniqueRule, first_json: bytes, second_json: bytes) -> bool:
+    """Return whether two documents are duplicates under a rule. Missing values are never the same."""
+    value = value_under(rule, first_json)
+    return value is not None and value == value_under(rule, second_json)
+
+
 @lru_cache(_RULES_CACHED)
 def _values_of(rule: UniqueRule) -> UniqueValues:
     from pynori_core.writer import UniqueValues
@@ -249,6 +276,8 @@ class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
     id_field: str = ""  # receives the id of the owner
     kept_field: str = ""  # keeps the value that it has in the owner
     spares_marked: bool = False  # It is declined if the owner has a class mark, which only the client can judge.
+    # How the caller reads each path, or none for plain JSON. It is declined unless it reads the owner's value too.
+    readings: tuple[FieldReading, ...] = ()
 
 
 class Upserted(msgspec.Struct, rename="pascal"):

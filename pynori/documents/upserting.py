@@ -5,13 +5,14 @@ who owns the value (`ext/pynori_core/writer/upserts.pyx`). The first attempt is 
 another document is the owner, the refusal names it, and the second attempt replaces it. A refusal needs no sync.
 A document under the own id is replaced only if it is the owner.
 
-No attempt expects a version, so other changes of the owner do not disturb it. Unusual cases are declined, and left to
-the client (`api/upsert.py`).
+No usual attempt expects a version, so other changes of the owner do not disturb it. Unusual cases are declined, and
+left to the client (`api/upsert.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -19,7 +20,7 @@ from pynori_core.documents import Batch, CommandResult, StoredDocument, key_of
 from pynori_core.writer import add_owner_check, refusal_name
 
 from pynori.documents.edits import EditDeclined
-from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
+from pynori.documents.unique_rules import FieldReading, UnfitRule, UniqueRule, Upserted, UpsertRequest, have_one_value
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
@@ -32,6 +33,7 @@ from pynori.errors import (
 Read = Callable[[str], StoredDocument | None]
 Write = Callable[[Batch], Awaitable[Sequence[CommandResult]]]
 _TRIES_MAX: Final = 4  # One fails only if the value changes its owner, or the rule is being changed.
+_READINGS_CACHED: Final = 1_024
 _members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -46,6 +48,10 @@ class _Condition(msgspec.Struct, rename="pascal"):
 async def run_upsert(request: UpsertRequest, rules: Iterable[UniqueRule], read: Read, write: Write) -> Upserted:
     """Replace the owner of a value, or else store a document. Raises EditDeclined, and the errors of a put."""
     rule = _rule_for(request, rules)
+    try:
+        _as_read_by_caller(rule, request.readings)
+    except UnfitRule as error:
+        raise EditDeclined("the caller reads a field in another way than the rule") from error
     for _ in range(_TRIES_MAX):
         try:
             return upserted_by(await _attempt(request, rule, read, write))
@@ -69,7 +75,15 @@ def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule
     fitting = [rule for rule in rules if rule.paths == request.paths and key_of(rule.collection) == collection]
     if len(fitting) != 1 or not request.id or request.id.endswith(("/", "|")):
         raise EditDeclined("an upsert needs a whole id, and exactly one rule on its fields")
+    if len(request.readings) not in (0, len(request.paths)):
+        raise InvalidArgument(f"an upsert needs one reading for each field, got {len(request.readings)}")
     return fitting[0]
+
+
+@lru_cache(_READINGS_CACHED)
+def _as_read_by_caller(rule: UniqueRule, readings: tuple[FieldReading, ...]) -> UniqueRule:
+    """Raises UnfitRule."""
+    return rule.as_read_with(readings or [FieldReading()] * len(rule.paths))
 
 
 async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: Write) -> Sequence[CommandResult]:
@@ -80,19 +94,22 @@ async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: 
         if error.rule != rule.name or error.has_more_owners:
             raise
         owner_id = error.document_id
-    expected = _version_to_replace(request, owner_id, read)
+    expected = _version_to_replace(request, rule, owner_id, read)
     condition.replaces = True
     condition.kept_path = [request.kept_field] if request.kept_field else []
     return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), "", expected))
 
 
-def _version_to_replace(request: UpsertRequest, id: str, read: Read) -> str | None:
-    """Return the change vector that the put has to expect, if any. Raises EditDeclined for a marked document."""
-    if not request.spares_marked:
+def _version_to_replace(request: UpsertRequest, rule: UniqueRule, id: str, read: Read) -> str | None:
+    """Return the change vector that the put has to expect, if any. Raises EditDeclined if the client has to judge."""
+    own_rule = _as_read_by_caller(rule, request.readings)
+    if not request.spares_marked and own_rule == rule:
         return None
     stored = read(id)
-    if stored is None or "@class" in _members_of(stored.json):
+    if stored is None or (request.spares_marked and "@class" in _members_of(stored.json)):
         raise EditDeclined("the owner may be of another class")
+    if not have_one_value(own_rule, bytes(request.document), stored.json):
+        raise EditDeclined("the caller does not read the owner's value")
     return stored.change_vector
 
 
@@ -106,7 +123,7 @@ async def _write_under_own_id(
     except ConcurrencyError:
         if not all(_has_scalar_at(json, path) for path in rule.paths):  # The writer would check no owner.
             raise
-    expected = _version_to_replace(request, request.id, read)
+    expected = _version_to_replace(request, rule, request.id, read)
     condition = _Condition(rule.for_writer(), replaces=True)
     return await write(_batch_of(condition, request.id, json, request.free_id, expected))
 

@@ -333,7 +333,7 @@ def test_names_of_rql_keep_their_meaning_in_dicts(db: pynori.Database) -> None:
         (P["owner.name"] == "ada", "13"),
         (P["owner.name"] == None, "4"),  # noqa: E711
         (P["owner.name"] > "b", "2"),
-        (P["lines[].sku"] == "tea", "134"),
+        (P["lines[].sku"] == "tea", ""),
         (P["lines.sku"] == "tea", "134"),
         (P.lines.Count == 1, "134"),
         (P.lines.Length == 0, "2"),
@@ -382,7 +382,7 @@ def test_a_string_has_the_properties_of_rql(db: pynori.Database) -> None:
         P["born.Year"] > 2000,
         P.born.Date.Year == 2020,
         P.name.Length == 3,
-        P["names[].Length"] == 3,
+        P.names.any(lambda name: name.Length == 3),
         P.late.Days == -1,
         P.stays["from"].Month == 5,
         P.stays.any(lambda stay: stay["from"].Year == 2020),

@@ -358,7 +358,7 @@ def _member(holder: Any, step: Step) -> Any:
     if isinstance(step, ComputedStep):
         return step.compute(holder)
     first, dot, _ = step.name.partition(".")
-    is_nested = dot and isinstance(holder, dict) and isinstance(holder.get(first.removesuffix("[]")), dict | list)
+    is_nested = dot and isinstance(holder, dict) and isinstance(holder.get(first), dict | list)
     if is_nested and step.name not in holder:
         raise InvalidArgument(f"group_by() needs each part of '{step.name}' as a field of its own, as in P.a.b")
     return member_of(holder, step)

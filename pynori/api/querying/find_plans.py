@@ -184,9 +184,11 @@ def declared_column(root: FieldPath, given: str | Field) -> IndexColumn:
     try:
         field = _folding(_field_of(path)) if key.ignores_case else _field_of(path)
     except NeedsClient:
-        raise InvalidArgument(
-            f"'{path.title}' cannot be indexed, because only its class can tell its value from the stored one"
-        ) from None
+        has_signs = any(sign in step.name for step in path.steps for sign in ".[(")
+        reason = (
+            "a name has a dot or a bracket" if has_signs else "only its class can tell its value from the stored one"
+        )
+        raise InvalidArgument(f"'{path.title}' cannot be indexed, because {reason}") from None
     # As in `_test_of`, the nested field of a dict may turn out to be in the items of a list.
     may_be_in_list = path.root is Any and len(path.steps) > 1 and not key.is_descending
     fans_out = path.is_list or path.is_fanned_out or may_be_in_list

@@ -500,19 +500,17 @@ def _may_have(item: Any, step: Step) -> bool:
 def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
     """Return the values for a step whose name is not literally a key of the dict.
 
-    Some names have a special meaning in RQL, and get the same here: `@metadata`, `id()`, dotted paths and `[]`.
+    Some names have a special meaning in RQL, and get the same here: `@metadata`, `id()` and dotted paths.
     """
     if step.key_kind is not None or not step.is_key:
         return [_keyed(holder, step)]
     if isinstance(holder, Document) and step.name in (METADATA, "id()"):
         return [holder.id if step.name == "id()" else _whole_metadata(holder)]
-    if "." not in step.name and not step.name.endswith("[]"):
+    if "." not in step.name:
         return [None]
     values = [holder]
     for part in step.name.split("."):
-        values = _members(values, _key_step(part.removesuffix("[]")))
-        if part.endswith("[]"):
-            values = list(items_of(values))
+        values = _members(values, _key_step(part))
     return values
 
 

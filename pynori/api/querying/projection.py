@@ -1,4 +1,4 @@
-"""Computes the rows of `Selection.select` from the objects of a class."""
+"""Computes the rows of `Selection.select` from objects."""
 
 from __future__ import annotations
 
@@ -82,6 +82,10 @@ def _is_null_none(path: FieldPath) -> bool:
 
 def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msgspec.Raw:
     """Return the JSON of some fields of a match, as a query's `select` would. Raises DocumentDoesNotFit."""
+    if not model.shapes:
+        document = decode_exactly(row.stored.json)
+        values = {path.title: path.value_of(row.record if path.is_id else document) for path in paths}
+        return _projection_of(values, members_of(row.text))
     is_as_written = written_form_test(model)
     if is_as_written and is_as_written(row.stored.json) and all(map(_is_declared_at_top, paths)):
         members = members_of(row.text)

@@ -372,10 +372,11 @@ class Selection[T]:
         select = select_clause(paths)
         matching = self._matching()
         database = self._documents.database
-        needs_versions = self._is_guarded or database.is_in_transaction()
+        has_brackets = any("[" in step.name for path in paths for step in path.steps)  # RQL gives them a meaning.
+        needs_rows = has_brackets or self._is_guarded or database.is_in_transaction()
 
         def read() -> tuple[list[Row[T]], Answer, _Total]:
-            if not needs_versions and (answer := self._projected_by_index(matching, paths, select)) is not None:
+            if not needs_rows and (answer := self._projected_by_index(matching, paths, select)) is not None:
                 is_found = matching.finding(self._query.order) is not None
                 return (
                     [],
@@ -383,7 +384,7 @@ class Selection[T]:
                     self._total(matching, len(answer.results)) if is_found else _Total(answer.total_results),
                 )
             rows = self._page(matching)
-            if model.shapes:
+            if model.shapes or has_brackets:
                 texts = [project(model, row, paths) for row in rows]
                 answer = Answer(texts, {}, len(rows), matching.answer.index_name, matching.answer.is_stale)
             else:
