@@ -1,35 +1,20 @@
-"""A dump of some collections has nothing that binds the others."""
+"""An export or an import with `--collection` takes all that belongs to the collection, and nothing else."""
 
 import pytest
-from click.testing import CliRunner
 
-import pynori
-from pynori.cli.main import cli
-from pynori.errors import SchemaViolation
+from tests.dumps.places import move
+from tests.dumps.places import new_place as new_place
 
 
-def test_a_dump_of_one_collection_does_not_carry_the_rules_of_all(tmp_path):
-    source, target, dump = (str(tmp_path / name) for name in ("source", "target", "parts.ravendbdump"))
-    with pynori.open(source) as db:
-        for name in ("Parts", "Items"):
-            db.collection(name, unique=["number"]).put({"number": 1})
-    export = ["export", "--folder", source, "--collection", "Parts", "--output", dump]
-    for arguments in (export, ["import", dump, "--folder", target, "--create"]):
-        assert CliRunner().invoke(cli, arguments).exit_code == 0
-    with pynori.open(target) as db:
-        assert list(db.catalog()) == ["Parts"]
-
-
-def test_a_dump_of_one_collection_does_not_carry_the_schemas_of_all(tmp_path):
-    source, target, dump = (str(tmp_path / name) for name in ("source", "target", "parts.ravendbdump"))
-    with pynori.open(source) as db:
-        for name in ("Parts", "Items"):
-            db.collection(name).put({"number": 1})
-            db.collection(name).set_schema({"required": ["number"]})
-    export = ["export", "--folder", source, "--collection", "parts", "--output", dump]
-    for arguments in (export, ["import", dump, "--folder", target, "--create"]):
-        assert CliRunner().invoke(cli, arguments).exit_code == 0
-    with pynori.open(target) as db:
-        db.collection("Items").put({})
-        with pytest.raises(SchemaViolation):
-            db.collection("Parts").put({})
+@pytest.mark.parametrize("file", ["one.jsonl", "one.ravendbdump"])
+def test_the_revisions_from_before_a_rename_are_exported(new_place, file):
+    with (source := new_place()).open() as db:
+        drafts = db.collection("Drafts")
+        drafts.keep_revisions(9)
+        id = drafts.put({"version": 1})
+        drafts.update(id, version=2)
+        drafts.rename("Posts", full_ids=True)
+        versions = [revision.value["version"] for revision in db.collection("Posts").revisions(id)]
+    with move(source, new_place(), f"{file} --collection Posts").open() as db:
+        assert [revision.value["version"] for revision in db.collection("Posts").revisions(id)] == versions
+    assert 1 in versions

@@ -32,6 +32,7 @@ from pynori.documents.export.lines import (
 from pynori.documents.export.versions import VERSION, heads_of, version_json
 from pynori.documents.kinds import Flag, Kind, owners_of
 from pynori.documents.operation_marks import require_whole
+from pynori.documents.renamed_revisions import history_with_collections
 from pynori.documents.revisions import history, json_of
 from pynori.documents.series.reads import Series, stored_series
 from pynori.documents.series.rows import Header
@@ -145,8 +146,8 @@ def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: b
     yield from _conflict_lines(snapshot, is_wanted, rivals=True)
     for id in owners_of(snapshot, Kind.REVISION):
         if all_revisions or not all(kept.item_flags & _UNASKED for kept in history(snapshot, id)):
-            for revision in history(snapshot, id):
-                if is_wanted(revision.collection):
+            for revision, present_collection in history_with_collections(snapshot, id):
+                if is_wanted(present_collection):
                     yield from rows.of(Kind.REVISION, id, json_of(snapshot, revision))
 
 
