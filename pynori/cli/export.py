@@ -202,7 +202,7 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
             read = _everything if not documents_only and _carries(statistics) else _documents
             lines = read(source.client, source.name, collection)
             history = History()
-            if collection and not no_rules:
+            if collection:
                 lines, history = _begin_with_history(source, collection, lines)
         else:
             from pynori.documents.export.writing import exported_text
@@ -216,9 +216,8 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
             why = f"--documents-only would leave out the documents in conflict, and this database has {conflict_count}"
             end(exit_codes.CONFLICT, f"{why}. Resolve them, or export without that option.")
         with ending_on_errors():
-            carried_rules = (
-                CarriedRules() if no_rules else CarriedRules.of_record(rules.record, collection or "", history)
-            )
+            all_rules = CarriedRules.of_record(rules.record, collection or "", history)
+            carried_rules = all_rules.only_migrations() if no_rules else all_rules
             lines = with_rules(map(with_ttl, lines) if rules.has_expiration else lines, carried_rules)
             count = write_lines(file, map(counted, lines))
     summary = f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")

@@ -442,6 +442,8 @@ class RemoteTarget:
                 response = client.request("POST", path, msgspec.json.encode(order))
         except RequestFailed as error:
             if error.wire_name.endswith("RouteNotFoundException"):
+                if not order.rules:  # Such a server runs no migrations, so any history fits it.
+                    return []
                 raise Refused(f"this server cannot import the rules that the file has. {WITHOUT_RULES}") from error
             if error.status not in (400, 409):
                 raise

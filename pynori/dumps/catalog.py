@@ -10,11 +10,15 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any
 
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.database import Database
+from pynori.documents.export.rules import SCHEMAS, VALIDATORS
 from pynori.documents.unique_rules import UniqueRule
+from pynori.dumps.options import DumpOptions
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.indexes.indexes import Indexes
 
@@ -87,6 +91,10 @@ class CatalogTarget:
 
         return await asyncio.to_thread(read_snapshot)
 
+    async def has_more_than(self, collection: str, count: int) -> bool:
+        """Return whether a collection has more than `count` documents."""
+        return await self.scan(collection, lambda documents: any(islice(documents, max(0, count), None)))
+
     async def put_subscription(self, state: Mapping[str, Any]) -> None:
         """Store a subscription, given in the form of RavenDB's SubscriptionState."""
         raise InvalidArgument("this target has no subscriptions")
@@ -113,6 +121,21 @@ _OPTIONS = {
 def option_of(field: str) -> str:
     """Return the name that selects a field of the record in the option `OperateOnDatabaseRecordTypes`."""
     return _OPTIONS.get(field, field.removeprefix(OWN_PREFIX))
+
+
+def with_chosen_rules(record: Mapping[str, Any], options: DumpOptions) -> Mapping[str, Any]:
+    """Return a record without the catalog entries and the schemas of the collections that the options leave out."""
+    if not options.collections:
+        return record
+    narrowed = dict(record)
+    for field_name, member in ((CATALOG, "Collections"), (SCHEMAS, VALIDATORS)):
+        if not isinstance(part := narrowed.pop(field_name, None), Mapping):
+            continue
+        if not isinstance(entries := part.get(member) or {}, Mapping):
+            narrowed[field_name] = part  # An import reports it as malformed.
+        elif chosen := {name: entry for name, entry in entries.items() if options.has_collection(name)}:
+            narrowed[field_name] = {**part, member: chosen}
+    return narrowed
 
 
 def is_set(field: str, value: Any) -> bool:

@@ -22,21 +22,18 @@ from pynori.documents.catalog import Catalog as Entries
 from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.database import Database
 from pynori.documents.export.migrations import migrations_in, with_recorded
-from pynori.dumps.catalog import Catalog
+from pynori.dumps.catalog import Catalog, with_chosen_rules
 from pynori.dumps.export_items import ItemExport, element
 from pynori.dumps.indexes import automatic_element, without_analyzers
 from pynori.dumps.options import DumpOptions
-from pynori.dumps.reader import SECTIONS
+from pynori.dumps.reader import OWN_BUILD_VERSION, SECTIONS
 from pynori.dumps.result import DumpResult, kind_of
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.parts.schemas import FIELD as SCHEMAS
-from pynori.parts.schemas import VALIDATORS
 from pynori.runtime.files.zstd import zstd
 from pynori.security.sealed import SealedWriter
 from pynori.subscriptions.definitions import shown
 
-BUILD_VERSION = 72000
 _DELETIONS_LEFT_OUT = {
     "Tombstones": "attachments, revisions, counters and time series",
     "CompareExchangeTombstones": "compare-exchange values",
@@ -112,7 +109,7 @@ def _text(
             result.count(kind, 1, len(value))
             yield element({"Key": key, "Value": value})
 
-    yield b'{"BuildVersion":%d' % BUILD_VERSION
+    yield b'{"BuildVersion":%d' % OWN_BUILD_VERSION
     for kind, what in _DELETIONS_LEFT_OUT.items():
         if kind in options.types:
             result.leave_out(kind, f"any deletions of {what}", "an export contains only the tombstones of documents")
@@ -134,7 +131,7 @@ def _text(
         if name == "Conflicts" and catalog.record is not None:
             result.begin("DatabaseRecord")
             result.count("DatabaseRecord")
-            yield b',"DatabaseRecord":' + encode(_with_chosen_rules(catalog.record, options))
+            yield b',"DatabaseRecord":' + encode(with_chosen_rules(catalog.record, options))
         if SECTIONS[name] in options.types:
             result.begin(kind_of(SECTIONS[name]))
             yield b',"%b":[' % name.encode()
@@ -145,19 +142,6 @@ def _text(
             yield from pieces
             yield b"]"
     yield b"}"
-
-
-def _with_chosen_rules(record: Mapping[str, Any], options: DumpOptions) -> Mapping[str, Any]:
-    """Return a record without the catalog entries and the schemas of the collections that the dump leaves out."""
-    if not options.collections:
-        return record
-    narrowed = dict(record)
-    for field, member in ((CATALOG, "Collections"), (SCHEMAS, VALIDATORS)):
-        if not isinstance(part := narrowed.pop(field, None), Mapping):
-            continue
-        if chosen := {name: entry for name, entry in (part.get(member) or {}).items() if options.has_collection(name)}:
-            narrowed[field] = {**part, member: chosen}
-    return narrowed
 
 
 def _subscriptions(catalog: Catalog, result: DumpResult) -> Iterator[bytes]:

@@ -21,7 +21,7 @@ from pynori.documents.catalog import Catalog
 from pynori.documents.export.lookups import count_documents
 from pynori.documents.export.migrations import with_recorded
 from pynori.dumps import legacy
-from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
+from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of, with_chosen_rules
 from pynori.dumps.elements import ExchangeValue, Identity, decoded
 from pynori.dumps.import_rules import broken_rules_error, put_checked_catalog
 from pynori.dumps.indexes import definition_of, without_analyzers
@@ -163,7 +163,7 @@ class CatalogImport:
         self._put_migrations()
         old_rules = rules_in_indexes(self._static)
         failures: list[str] = []
-        for name, value in with_rules_of_indexes(self._record, self._static).items():
+        for name, value in with_chosen_rules(with_rules_of_indexes(self._record, self._static), options).items():
             if name not in BOOKKEEPING and options.has_record_part(option_of(name)) and is_set(name, value):
                 with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
                     if name == CATALOG and self._checks_rules and isinstance(value, dict):

@@ -134,12 +134,17 @@ class DocumentImport:
                     self._writes.spared.add(lower(metadata.id))
 
     def _takes(self, metadata: Metadata, json: bytes) -> bool:
-        """Return whether to import a document. A HiLo document is skipped if it would lower the stored number."""
+        """Return whether to import a document.
+
+        A HiLo document goes with the collection of its tag, and is skipped if it would lower the stored number.
+        """
         if _is_hilo(metadata):
             with snapshot_with(self._writes.database, metadata.id) as snapshot:
                 present = snapshot.get(metadata.id)
             if present is not None and highest_number(present.json) > highest_number(json):
                 return False
+            if self._options.has_collection(metadata.id[len(ID_PREFIX) :]):
+                return self._selection.takes(metadata)
         if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
             return False  # Its index will write it again, under another id.
         return self._options.has_collection(metadata.collection_name) and self._selection.takes(metadata)

@@ -7,9 +7,8 @@ program declares it (`documents/CATALOG.md`). Everything here runs on the event 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import partial
-from itertools import islice
 from typing import Any
 
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from pynori.documents.catalog import Catalog, CatalogChange, DeclaredIndex
 from pynori.documents.export.rules import SCHEMAS, VALIDATORS, RulesOrder
 from pynori.documents.unique_rules import UniqueRule
 from pynori.dumps.catalog import CatalogTarget
+from pynori.dumps.histories import refuse_other_histories
 from pynori.dumps.merging import disable_one_by_one, replaced_rules
 from pynori.errors import Conflict, Forbidden, InvalidArgument
 from pynori.importer.cover import Cover
@@ -95,6 +95,8 @@ async def import_carried_rules(target: CatalogTarget, order: RulesOrder, *, is_a
 
     Raises Forbidden, Conflict or InvalidArgument if the rules are refused.
     """
+    if order.arrivals:
+        await refuse_other_histories(target, order.arrivals)
     record = order.rules.to_record()
     stored_record = await target.stored_record()
     stored = catalog_of(stored_record)
@@ -156,15 +158,10 @@ async def _refuse_clashes(
     clashes = await target.replaced_rules(SCHEMAS, lacking[SCHEMAS]) if SCHEMAS in lacking else []
     clashes = [f"it would replace {clash}" for clash in clashes]
     for rule in new_rules:
-        known_count = max(0, order.known_counts.get(lower(rule.collection), 0))
-        if await target.scan(rule.collection, partial(_has_more_than, known_count)):
+        if await target.has_more_than(rule.collection, order.known_counts.get(lower(rule.collection), 0)):
             clashes.append(f"documents that the file does not have may break its new unique rule '{rule.name}'")
     if clashes:
         raise Conflict(
             f"the file's rules differ from the database's: {clashes[0]}. Use --replace or --merge to let the file win. "
             f"{WITHOUT_RULES}"
         )
-
-
-def _has_more_than(count: int, documents: Iterator[tuple[str, bytes]]) -> bool:
-    return next(islice(documents, count, None), None) is not None

@@ -7,7 +7,7 @@ left out and reported in the result. Any other error ends the import.
 Unless the caller is a client of RavenDB, `clashes.py` first compares the dump with what the database has. If the dump
 may not replace what differs, `guard.py` then protects what other clients write. The comparison also finds out whether
 the import *resumes* an earlier one, which is so if all of the database's documents came from this dump. Such a database
-has no history of its own.
+has no history of its own. In the same pass, `histories.py` learns what the dump says of migrations.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import AbstractContextManager, ExitStack, closing
 from functools import partial
 from typing import IO
 
@@ -26,6 +26,7 @@ from pynori.dumps import legacy
 from pynori.dumps.catalog import CatalogTarget
 from pynori.dumps.clashes import ClashSearch
 from pynori.dumps.guard import Guard
+from pynori.dumps.histories import DumpHistory
 from pynori.dumps.import_catalog import CatalogImport
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.import_documents import DocumentImport
@@ -76,8 +77,15 @@ def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: P
         return file
     is_encrypted = database.options.key is not None
     kept = stack.enter_context(temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted))
+    history = DumpHistory(writes, target)
+
+    def read_again() -> AbstractContextManager[DumpReader]:
+        kept.seek(0)
+        return open_dump(io.BufferedReader(PulledStream(kept.read)), options.key, progress)
+
     try:
         with open_dump(_keeping(file, kept), options.key, progress) as reader:
+            reader.on_element = history.note
             search = ClashSearch(reader, writes, target, has_documents)
             search.run()
     except LimitExceeded:
@@ -86,6 +94,8 @@ def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: P
         writes.may_meet_other_keys = True
         kept.seek(0)
         return io.BufferedReader(PulledStream(lambda size: kept.read(size) or file.read(size)))
+    if document_count:
+        history.check(reader.is_own, read_again)
     if may_resume and search.imported_count == document_count and not search.has_met_deleted:
         writes.revision_rules = RevisionRules()
         writes.is_resumed = True

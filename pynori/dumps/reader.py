@@ -31,6 +31,8 @@ from pynori.importer.source import peeked, unpacked
 from pynori.security.keys import Key
 from pynori.security.sealed import is_sealed, read_sealed
 
+# No release of RavenDB has this build of 7.2, so it tells that a dump has the history of its documents (FORMAT.md).
+OWN_BUILD_VERSION = 72_999
 # Maps the name of each section to the item type by which the options include it.
 SECTIONS = {
     "Docs": "Documents", "Results": "Documents", "CmpXchg": "CompareExchange", "Counters": "CounterGroups",
@@ -115,6 +117,8 @@ class DumpReader:
         self._passed_bytes = 0  # The bytes of the file before `_text`.
         self._section = ""
         self.is_legacy = True  # Whether the dump is of RavenDB 3.5, which writes no BuildVersion.
+        self.is_own = False  # Whether Pynori has written the dump.
+        self.on_element: Callable[[str, bytes], None] | None = None  # It gets the section and the JSON of each.
         # These two describe the element that was yielded last.
         self.content: Content | None = None  # Set if the element announces the content of an attachment.
         self.raw: Iterator[bytes] = iter(())  # The raw bytes that follow the element.
@@ -133,6 +137,7 @@ class DumpReader:
                 value = self._token(_SCALAR, "a value")[0]
                 if self._section == "BuildVersion":
                     self.is_legacy = value.isdigit() and (int(value) < 40 or 1_000 <= int(value) < 40_000)
+                    self.is_own = value == b"%d" % OWN_BUILD_VERSION
             self._pass_comma(b"}")
         self._offset += 1
         if self._skip_blanks():
@@ -144,20 +149,26 @@ class DumpReader:
         Raw bytes that the caller does not read from `raw` are skipped.
         """
         if self._peek() == b"{":
-            yield self._object()
+            yield self._element()
             return
         self._offset += 1
         while self._peek() != b"]":
             if short_cut is not None:
                 self._offset = short_cut(self._text, self._offset)
             if self._peek() != b"]":
-                text = self._object()
+                text = self._element()
                 self._look_for_bytes(text)
                 yield text
                 for _ in self.raw:
                     pass
                 self._pass_comma(b"]")
         self._offset += 1
+
+    def _element(self) -> bytes:
+        text = self._object()
+        if self.on_element is not None:
+            self.on_element(self._section, text)
+        return text
 
     def _open(self) -> None:
         self._read_on()

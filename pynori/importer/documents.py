@@ -15,12 +15,11 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.export.rules import MEMBER as RULES
 from pynori.documents.numbers import id_prefix
 from pynori.importer.contents import QUERY_METADATA
 from pynori.importer.options import ImportOptions
-from pynori.importer.rows import Row, excerpt
+from pynori.importer.rows import EMPTY, Row, excerpt
 from pynori.importer.rules import FileRules
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_timestamp
@@ -53,6 +52,7 @@ class DocumentMaker:
         self.has_own_collections = False  # whether a row has named its collection
         self.bare_id = ""  # the id of the latest row without the prefix, if the row has it so
         self.loses_key = False  # whether the id of the latest row has the prefix of a collection that it leaves
+        self._has_skipped_records = False
         self._has_unwrapped = False
         self._has_used_own_ids = False
 
@@ -109,6 +109,7 @@ class DocumentMaker:
         notes = {
             "MongoDB's wrappers become plain values. To keep them, use --plain-json.": self._has_unwrapped,
             "The ids come from the field _id. For others, use --id-field or --new-ids.": self._has_used_own_ids,
+            "The records of migrations and of generated numbers count as empty rows.": self._has_skipped_records,
             "The rules in the file are imported too. To leave them out, use --no-rules.": self.rules.are_present,
         }
         return [note for note, holds in notes.items() if holds]
@@ -139,13 +140,13 @@ class DocumentMaker:
             self.rules.add(bytes(carried), row.line)
         if own_collection := _id_text(metadata.get("@collection")):
             self.has_own_collections = True
-            if options.collection is not None:
-                self.rules.note_source(own_collection)
-                if own_collection == MIGRATIONS:
-                    self.rules.moved_records.add(_id_text(metadata.get("@id")), row.text)
+            if self.rules.take_record(own_collection, _id_text(metadata.get("@id")), row.text):
+                self._has_skipped_records = True
+                raise Rejected(EMPTY)
+            self.rules.note_source(own_collection)
         if options.collection is not None:
             metadata["@collection"] = self._collection
-        id = "" if options.new_ids or options.id_field is not None else _id_text(metadata.get("@id"))
+        id = "" if options.changes_ids else _id_text(metadata.get("@id"))
         self.loses_key = options.collection is not None and _loses_key(id, own_collection, self.prefix)
         if not id:
             metadata.pop("@id", None)

@@ -47,6 +47,11 @@ class ImportOptions:
     no_rules: bool = field(default=False, repr=False)  # It changes no row, so a run with it resumes one without.
     start_over: bool = False
 
+    @property
+    def changes_ids(self) -> bool:
+        """Whether the rows of an export get other ids than they had in their source."""
+        return self.new_ids or self.id_field is not None
+
 
 @dataclass(frozen=True, slots=True)
 class Option:

@@ -27,7 +27,7 @@ from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.resume import Place, Resume
 from pynori.importer.rows import EMPTY, BrokenFile, Row, batches, excerpt
-from pynori.importer.rules import check_rules, store_migrations, store_numbers, store_rules
+from pynori.importer.rules import check_history, check_rules, store_migrations, store_numbers, store_rules
 from pynori.importer.scratch import IdSet
 from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
@@ -79,6 +79,7 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             known_count = resume.ledger.unclaimed_count
             admission = Admission(reader.options, target, resume.earlier_runs(), ids)
             _make_plan(reader, admission, plan, observer)
+            check_history(admission.maker.rules, plan, target)
             if rules := admission.maker.rules.chosen():
                 check_rules(rules, reader.options, plan, target, place.cover)
             store_migrations(admission.maker.rules, reader.options, target)
@@ -93,7 +94,7 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             for segment in plan.segments():
                 run.store(segment.steps)
                 observer.progress(counts, segment.position)
-            store_numbers(admission.maker.rules, reader.options, target)
+            store_numbers(admission.maker.rules, target)
             if rules:
                 store_rules(rules, reader.options, target)
             resume.finish(keep_ledger=counts.rejected > 0)

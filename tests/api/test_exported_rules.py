@@ -106,10 +106,13 @@ class Dog(Animal):
     pass
 
 
+NO_RULES = {"Format": 1, "Catalog": {"Format": 1, "Collections": {}}, "Schemas": {}}
+
+
 def test_only_classes_with_relatives_are_carried(place):
     with pynori.open(place.address) as db:
         db.collection(Note).put(Note("plain"), id="plain")  # A generated id would add its number.
-    assert "@rules" not in run("export", *place.options).stdout
+    assert json.loads(run("export", *place.options).stdout)["@metadata"]["@rules"] == NO_RULES
     with pynori.open(place.address) as db:
         db.collection(Animal).put_many([Animal("Tom"), Dog("Rex")])
         classes = db.backend.catalog().entry("Animals").classes
@@ -181,11 +184,13 @@ def test_a_member_that_another_client_has_stored_is_not_exported(url, server):
     name = url.rpartition("/")[2]
     with HttpClient(server.url) as client:
         client.request("PUT", f"/databases/{name}/docs?id=a", b'{"@metadata": {"@rules": {"Format": 1}}}')
-        assert b"@rules" not in client.request("GET", f"/databases/{name}/export")
+        assert b"@rules" not in client.request("GET", f"/databases/{name}/export?no-rules=true")
+        assert json.loads(client.request("GET", f"/databases/{name}/export"))["@metadata"]["@rules"] == NO_RULES
         for route in ("streams/docs", "docs?id=a", "collections/export?name=@empty", "queries?query=from%20@all_docs"):
             text = client.request("GET", f"/databases/{name}/{route}")
             assert b"@id" in text and b"@rules" not in text
-    assert "@rules" not in run("export", "--url", server.url, "--database", name).stdout
+    exported = run("export", "--url", server.url, "--database", name).stdout
+    assert exported.count("@rules") == 1 and json.loads(exported)["@metadata"]["@rules"] == NO_RULES
 
 
 def test_rules_without_a_document_to_carry_them_are_refused(place):

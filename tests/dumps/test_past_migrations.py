@@ -17,6 +17,7 @@ from tests.dumps.places import new_place as new_place
 WAYS = [
     ("one.jsonl --collection tariffs", ""),
     ("one.jsonl --collection tariffs", "--no-rules"),
+    ("one.jsonl --collection tariffs --no-rules", ""),
     ("one.jsonl --collection tariffs --documents-only", "--collection TARIFFS"),
     ("one.ravendbdump --collection tariffs", ""),
     ("one.ravendbdump --collection tariffs", "--only Documents"),

@@ -1,7 +1,8 @@
 """The member `@rules`, in which an export as JSON lines carries the catalog entries and schemas of its collections.
 
 It is in the `@metadata` of the first line, where no reader takes it for a document or for data. It describes the file,
-so the engine hides any that a client has stored with a document.
+so the engine hides any that a client has stored with a document. Even an empty one says that the file tells of all
+migrations that its documents have been through.
 `pynori/importer/FORMAT.md` has the format.
 """
 
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogEntry
+from pynori.documents.export.arrivals import Arrival
 from pynori.documents.export.migrations import migrations_in, with_recorded
 from pynori.documents.export.numbers import highest_numbers, is_valid, numbers_in
 from pynori.errors import InvalidArgument
@@ -115,6 +117,10 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
         """Return only what binds later writes, without what has happened to the exported documents."""
         return CarriedRules(FORMAT, self.catalog.without_migrations(), self.schemas)
 
+    def only_migrations(self) -> CarriedRules | None:
+        """Return what an export without rules still carries, or None if its documents need no member."""
+        return CarriedRules(catalog=self.catalog.only_migrations()) or None
+
     def only(self, collection: str) -> CarriedRules:
         schemas = {name: schema for name, schema in self.schemas.items() if to_lower(name) == to_lower(collection)}
         return CarriedRules(FORMAT, self.catalog.only(collection), schemas)
@@ -158,10 +164,10 @@ def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
     )
 
 
-def with_rules(lines: Iterable[bytes], rules: CarriedRules) -> Iterator[bytes]:
+def with_rules(lines: Iterable[bytes], rules: CarriedRules | None) -> Iterator[bytes]:
     """Yield the lines of an export with its rules. Raises InvalidArgument before the first if it cannot have them."""
     rest = iter(lines)
-    if rules and (first := with_member(next(rest, b""), rules)):
+    if rules is not None and (first := with_member(next(rest, b""), rules)):
         yield first
     yield from rest
 
@@ -176,6 +182,8 @@ def with_member(line: bytes, rules: CarriedRules) -> bytes:
     metadata = {**_decode_members(members["@metadata"]), MEMBER: rules}
     carrier = msgspec.json.encode({**members, "@metadata": metadata})
     if len(carrier) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+        if not rules:
+            return line
         raise InvalidArgument(f"JSON lines carry the rules in their first document, but that is too large. {_ADVICE}")
     return carrier
 
@@ -188,3 +196,4 @@ class RulesOrder(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fi
     replaces: bool = False  # The rules may replace a schema, and bind documents that the file does not have.
     # For a dry run: how many of the stored documents the file has too, by the lower-case name of their collection.
     known_counts: Mapping[str, int] = {}
+    arrivals: Mapping[str, Arrival] = {}  # For a dry run, by the same names: what has to fit the stored migrations.

@@ -44,7 +44,7 @@ async def get(request: Request) -> Response | StreamResponse:
         with closing(opened.database.snapshot()) as present:
             require_collection(request, [name for name, *_ in present.collections()])
     is_configured = keeps_revisions(opened)
-    rules = CarriedRules()  # They are known once the snapshot is taken.
+    rules: CarriedRules | None = None  # They are known once the snapshot is taken.
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         try:
@@ -64,20 +64,19 @@ async def get(request: Request) -> Response | StreamResponse:
     return await read_ahead(StreamResponse(carrying, JSON_LINES), 0)  # so that a refusal sets the status
 
 
-def rules_for(request: Request, record: Mapping[str, Any], history: History) -> CarriedRules:
-    """Return the rules of an export, or none if `no-rules` is set."""
-    if request.flag("no-rules"):
-        return CarriedRules()
-    return CarriedRules.of_record(record, collection_of(request), history)
+def rules_for(request: Request, record: Mapping[str, Any], history: History) -> CarriedRules | None:
+    """Return the rules of an export, or at most the names of its migrations if `no-rules` is set."""
+    rules = CarriedRules.of_record(record, collection_of(request), history)
+    return rules.only_migrations() if request.flag("no-rules") else rules
 
 
 async def with_carried_rules(
-    read_rules: Callable[[], CarriedRules], pieces: AsyncGenerator[bytes]
+    read_rules: Callable[[], CarriedRules | None], pieces: AsyncGenerator[bytes]
 ) -> AsyncGenerator[bytes]:
     """Yield the pieces of an export, which consist of whole lines, with the rules that are read after the first."""
     async with aclosing(pieces):
         first = await anext(pieces, b"")  # Only pieces that have begun clean up when they are closed.
-        if rules := read_rules():
+        if (rules := read_rules()) is not None:
             line, newline, rest = first.partition(b"\n")
             first = await asyncio.to_thread(with_member, line, rules) + newline + rest
         if first:

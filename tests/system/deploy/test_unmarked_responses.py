@@ -101,7 +101,8 @@ def test_lines_without_an_evident_end_are_refused(server, tmp_path: Path, line_c
 def test_lines_in_the_chunks_of_the_server_itself_are_exported(server, tmp_path: Path) -> None:
     server.bodies["export"] = LINE
     assert export(f"http://127.0.0.1:{server.server_port}", tmp_path / "shop.jsonl").exit_code == 0
-    assert (tmp_path / "shop.jsonl").read_bytes() == LINE
+    rules = b'"@rules":{"Format":1,"Catalog":{"Format":1,"Collections":{}},"Schemas":{}}'
+    assert (tmp_path / "shop.jsonl").read_bytes() == LINE.replace(b"}}", b",%b}}" % rules)
 
 
 def test_a_cut_read_raises_an_error_of_pynori(server) -> None:

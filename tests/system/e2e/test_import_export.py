@@ -16,6 +16,7 @@ ROOT = Path(__file__).resolve().parents[3]
 ROWS = 1_200
 KILL_ROWS = 40_000
 KILL_WAIT_SECONDS_MAX = 30
+NO_RULES = {"Format": 1, "Catalog": {"Format": 1, "Collections": {}}, "Schemas": {}}
 
 
 def rows() -> list[dict[str, Any]]:
@@ -34,6 +35,9 @@ def exported(text: str) -> dict[str, dict[str, Any]]:
         document = json.loads(line)
         metadata = document["@metadata"]
         assert metadata.pop("@change-vector") and metadata.pop("@last-modified")
+        if not documents:  # The first line describes the file.
+            rules = metadata.pop("@rules")
+            assert {name: rules[name] for name in NO_RULES} == NO_RULES
         documents[metadata.pop("@id")] = document
     return documents
 
