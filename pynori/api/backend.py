@@ -73,6 +73,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_generated: bool = False  # The id was generated for this put, so no other client has it.
     only_collection: str | None = None  # A delete spares a document of another collection.
     keeps_expiry: bool = False  # The body's expiry was only read. `Connected` resolves that (`kept_expiry.py`).
+    twin_id: str = ""  # The put must not create a document if its collection has this one (`twins.py`).
 
 
 def _size_of_id(id: str) -> int:
@@ -552,6 +553,10 @@ class Backend(ABC):
 
         Without `is_tagged`, they end with their number, as `products/1` does. A multi-master database refuses that.
         """
+
+    def forget_new_ids(self, prefix: str) -> None:
+        """Give up the numbers that this client has reserved for a prefix. An embedded database keeps none apart."""
+        return
 
     def new_bulk_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         """Return new ids for one of many large transactions. They ascend, but may skip numbers."""

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
+from pynori.api import twins
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.connected import Connected
 from pynori.api.document import in_collection, members_of
@@ -126,11 +127,11 @@ def put_command(id: str, value: Any, collection: str | None, expected: str | Non
 def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
     """Write a transaction. If a guessed collection is refused, write it again with the stored collections."""
     try:
-        return database.write(transaction)
+        return twins.write(database, transaction)
     except CollectionMismatch:
         if not any(each.keeps_collection for each in transaction.commands):
             raise
-    return database.write(with_stored_collections(database.backend, transaction.commands))
+    return twins.write(database, with_stored_collections(database.backend, transaction.commands))
 
 
 def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:

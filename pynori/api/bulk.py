@@ -31,7 +31,7 @@ from pynori import limits
 from pynori.api.backend import BulkTransaction, Command, Transaction, idle_work
 from pynori.api.document import ID_COLUMNS, METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.keys import Key, number_of
+from pynori.api.keys import Key, ReturnedId, number_of
 from pynori.api.long_writes import current_long_write, next_transaction
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.unanswered import is_refusal
@@ -420,6 +420,7 @@ class BulkPut:
         checks: dict[str, str] = {}
         if keys is None:
             ids = self._new_ids(len(bodies))
+            checks = self._checks_of_new(ids)
             if lacks_ids:
                 bodies = self._with_ids(bodies, ids)
             commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
@@ -449,7 +450,7 @@ class BulkPut:
         backend = documents.database.backend
         is_long = len(self.ids) + count >= limits.PUT_MANY_DOCUMENTS or self._ahead is not None
         generate = backend.new_bulk_ids if is_long else backend.new_ids
-        chunk_ids = set(map(folded, given_ids if count else ()))
+        chunk_ids = {folded(documents.id_of(id)) for id in given_ids} if count else set()
         ids: list[str] = []
         while len(ids) < count:
             candidates = generate(documents.prefix, count - len(ids), not documents.model.numbers_ids)
@@ -459,6 +460,13 @@ class BulkPut:
                 ]
             ids += candidates
         return ids
+
+    def _checks_of_new(self, ids: Sequence[str]) -> dict[str, str]:
+        """Return the checks that no generated integer key has become a bare id since its range was reserved."""
+        documents = self._documents
+        if not documents.model.numbers_ids:
+            return {}
+        return dict.fromkeys((id.removeprefix(documents.prefix) for id in ids), "")
 
     @cached_property
     def _own_ids(self) -> set[str]:
@@ -479,11 +487,15 @@ class BulkPut:
         names = list(map(str, keys))
         joined = "\n".join(names) + "\n"
         fits = len(prefix.encode(errors="replace")) + max(map(len, names)) <= limits.ID_SIZE_BYTES_MAX
+        if ReturnedId in map(type, keys):
+            return [], {}
         if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
             return [], {}
         ids = list(map(self._documents.id_of, names)) if "/" in joined else [prefix + name for name in names]
         if ids == names:
-            return [] if self._column in ID_COLUMNS else ids, {}
+            if self._column in ID_COLUMNS:
+                return [], {}
+            return ids, dict.fromkeys(filter(None, map(self._documents.twin_of, ids)), "")
         are_plain = "/" not in joined or ids == [prefix + name for name in names]
         return (ids, dict.fromkeys(names, "")) if are_plain else ([], {})
 
@@ -538,7 +550,9 @@ class BulkPut:
             given_ids, checks = documents.places_of(given_keys, self._reads_all)
             keys_to_read = given_keys if self._table else []
             stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
-            new_ids = iter(self._new_ids(keys.count(None), given_ids))
+            generated_ids = self._new_ids(keys.count(None), given_ids)
+            checks |= self._checks_of_new(generated_ids)
+            new_ids = iter(generated_ids)
             chosen_ids = iter(given_ids)
         if self._table is not None:
             self._table.note_documents(stored_by_key)

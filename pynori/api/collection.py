@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from msgspec.structs import replace
 
 from pynori import limits
-from pynori.api import edits, frameworks, keys, queries
+from pynori.api import edits, frameworks, keys, queries, twins
 from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
 from pynori.api.catalog import index_of
@@ -111,7 +111,7 @@ class Collection[T]:
 
     def key_of(self, id: str) -> str:
         """Return the key of an id, such as `"1-A"` for `"products/1-A"`. This is the inverse of `id_of`."""
-        return keys.key_of(self.documents.prefix, id)
+        return keys.reversible_key_of(self.documents.prefix, id)
 
     # ---- reads
 
@@ -299,7 +299,7 @@ class Collection[T]:
         Raises:
             DocumentDoesNotFit: The value is not valid for the class, or would not be read back equal.
             DuplicateValue: Another document has the value of a unique field.
-            KeyCollision: Another document has a key that differs only in case.
+            KeyCollision: Another document has this key, or one that differs only in case.
             ConcurrencyError: The document does not have the expected change vector.
         """
         if (order := self._database.backend.write_order).pending:
@@ -317,7 +317,7 @@ class Collection[T]:
         if key is None:
             return self._put(value, members, documents.prefix, expected, None)
         id = documents.id_of(key)
-        if id is key or not (other_id := keys.other_id_of(documents.prefix, key)):
+        if (id is key and expected) or not (other_id := documents.other_id_of(key)):
             return self._put(value, members, id, expected, None)
         # The other id is nearly always free, and the writer checks that without a read before it.
         checks = {other_id: ""}
@@ -334,6 +334,7 @@ class Collection[T]:
             except KeyCollision:  # That spelling may be one of the key's own.
                 [id], checks = documents.places_of([key], reads_all=True)
                 if id == command.id or not tries_left:
+                    documents.refuse_other_collection(id)
                     raise
         raise AssertionError("the last try returns or raises")
 
@@ -370,9 +371,11 @@ class Collection[T]:
             version = expected or "" if is_new else expected
             command = self.documents.command_for(value, members, whole_id, version, is_new)
             if batch is not None:
-                batch.add(command, value, is_new and self.model.numbers_ids)
+                batch.add(self.documents.with_twin(command), value, is_new and self.model.numbers_ids)
                 return whole_id
             try:
+                if is_new and self.model.numbers_ids:
+                    return twins.write(database, Transaction([self.documents.with_twin(command)]))[0].id
                 return database.put(command).id
             except (Conflict, OperationCanceled) as error:
                 if is_new:  # The value was not stored, so it must not keep the generated id.
@@ -548,10 +551,9 @@ class Collection[T]:
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
-        ids = self.documents.ids_for(id)
         if self.documents.may_be_unreadable(id):
             return self._increment_here(id, amounts)
-        if (edited := edits.increment(self._database, self.name, self.model, ids, numbers)) is not None:
+        if (edited := edits.increment(self._database, self.name, self.model, id, numbers)) is not None:
             if edited.written is None:
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
@@ -607,7 +609,7 @@ class Collection[T]:
         self.model.prepare(writes=True)
         has_relatives = self.model.has_relatives
         if batch is None and expected_change_vector is None and not self.model.needs_class_to_spare:
-            edited = edits.delete(self._database, self.name, self.documents.ids_for(id), spares_marked=has_relatives)
+            edited = edits.delete(self._database, self.name, id, spares_marked=has_relatives)
             if edited is not None:
                 return edited.match_count > 0
         self.documents.require_own_class(id)

@@ -44,7 +44,8 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
-from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
+from pynori.documents.prefixes import twin_of
+from pynori.errors import CollectionMismatch, DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -95,29 +96,64 @@ class Documents[T]:
 
     def _id_among(self, key: Key, versions: Mapping[str, Stored]) -> str:
         """Return the id under which to write a key, given the collection's documents by their folded ids."""
-        if (stored := _first_named(self.ids_for(key), versions)) is not None:
+        if (stored := self._only_named(key, versions)) is not None:
             return stored.id
         other_id = keys.other_id_of(self.prefix, key)
         # The writer refuses an id that has another spelling, and names that.
         return other_id if folded(other_id) in versions else self.id_of(key)
 
+    def _only_named(self, key: Key, versions: Mapping[str, Stored]) -> Stored | None:
+        """Return the document that a write by a key means. Raises KeyCollision if the key cannot tell."""
+        ids = self.ids_for(key)
+        stored = _first_named(ids, versions)
+        if stored is not None and not isinstance(key, str):
+            other = _first_named((id for id in ids if folded(id) != folded(stored.id)), versions)
+            if other is not None:
+                raise keys.ambiguous_key(key, stored.id, other.id)
+        return stored
+
+    def twin_of(self, id: str) -> str:
+        """Return the twin that the put of an id has to check, or "".
+
+        On shards, the check would make each put of a document with a generated id a transaction of two shards.
+        """
+        twin_id = twin_of(self.prefix, id)
+        if self.database.backend.is_sharded and keys.has_generated_form(twin_id):
+            return ""
+        return twin_id if is_possible_id(twin_id) else ""
+
+    def other_id_of(self, key: Key) -> str:
+        """Return the id that should be free when a key gets a new document, or ""."""
+        return keys.other_id_of(self.prefix, key) or self.twin_of(self.id_of(key))
+
+    def with_twin(self, put: Command) -> Command:
+        """Return a put for `twins.write`. A tagged id needs no check, since its generator has skipped the twins."""
+        if put.expected or (put.is_generated and not self.model.numbers_ids):
+            return put
+        return msgspec.structs.replace(put, twin_id=self.twin_of(put.id))
+
     def places_of(self, given_keys: Sequence[Key], reads_all: bool) -> tuple[list[str], dict[str, str]]:
         """Return the ids under which to write some keys, and the checks that their other ids are still free.
 
         Without the checks, two writers could each create one of a key's ids. The other id is nearly always free, and
-        then the document that the write replaces is not read, unless `reads_all` is set.
+        then the document that the write replaces is not read, unless `reads_all` is set. Raises KeyCollision if a key
+        names a pair, or if the writes would create one.
         """
-        other_ids = [keys.other_id_of(self.prefix, key) for key in given_keys]
+        other_ids = list(map(self.other_id_of, given_keys))
         pairs = [(key, other_id) for key, other_id in zip(given_keys, other_ids, strict=True) if other_id]
         if not reads_all:
             used = self._read_any([other_id for _, other_id in pairs])
             pairs = [(key, other_id) for key, other_id in pairs if folded(other_id) in used]
-        used = self._read_any([id for key, _ in pairs for id in self.ids_for(key)])
+        used = self._read_any([id for key, other_id in pairs for id in (*self.ids_for(key), other_id)])
         own = {id: stored for id, stored in used.items() if self.is_in_collection(stored)}
         ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
         checks = {}
+        written_ids = set(ids)
         for key, id, other_id in zip(given_keys, ids, other_ids, strict=True):
             unused_id = self.id_of(key) if own and folded(id) == folded(other_id) else other_id
+            has_twin = unused_id in written_ids or (own and _first_named([unused_id], own) is not None)
+            if has_twin and folded(id) not in own:
+                raise keys.twin_collision(id, unused_id)
             if folded(unused_id) not in used and is_possible_id(unused_id):
                 checks[unused_id] = ""
         return ids, checks
@@ -163,6 +199,15 @@ class Documents[T]:
         if not isinstance(value, Document) or key != value.id or keys.has_prefix(self.prefix, key):
             return key
         return keys.OwnId(key) if folded(value.collection) == folded(self.name) and has_stored_id(value) else key
+
+    def refuse_other_collection(self, id: str) -> None:
+        """Raise CollectionMismatch if another collection has an id in any spelling."""
+        stored = self.database.backend.head(id) if is_possible_id(id) else None
+        if stored is not None and not self.is_in_collection(stored):
+            raise CollectionMismatch(
+                f"the id '{id}' is taken by document '{stored.id}' of the collection '{stored.collection}'. "
+                "Use another key."
+            ) from None
 
     def require_whole(self, key: Key) -> None:
         """Raise InvalidArgument for a string that asks for a generated id, such as `products/2027/`."""
@@ -222,9 +267,13 @@ class Documents[T]:
             for id, text in included.items():
                 running.note_outside(id, "" if (stored := received(text)) is None else stored.change_vector)
 
-    def required(self, key: Key) -> Stored:
-        """Return the latest version of the document that a key names. Raises DocumentDoesNotExist."""
-        stored = self.find(key, is_latest=True)
+    def required(self, key: Key, is_for_write: bool = True) -> Stored:
+        """Return the latest version of the document that a key names. Raises DocumentDoesNotExist or KeyCollision."""
+        if is_for_write and not isinstance(key, str):
+            versions = self._read_any(self.ids_for(key))
+            stored = self._only_named(key, {id: one for id, one in versions.items() if self.is_in_collection(one)})
+        else:
+            stored = self.find(key, is_latest=True)
         if stored is None:
             raise self.missing(key)
         return stored
@@ -234,11 +283,14 @@ class Documents[T]:
 
     def find_many(self, given_keys: Iterable[Key], is_for_write: bool = False) -> list[Stored | None]:
         """Read the documents of some keys in one request. With `is_for_write`, ask the node that the write will
-        go to.
+        go to, and raise KeyCollision for a key that cannot tell two documents apart.
         """
+        given_keys = list(given_keys)
         if not (ids_by_key := list(map(self.ids_for, given_keys))):
             return []
         versions = self._load([id for ids in ids_by_key for id in ids], is_for_write)
+        if is_for_write:
+            return [self._only_named(key, versions) for key in given_keys]
         return [_first_named(ids, versions) for ids in ids_by_key]
 
     def _load(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
@@ -373,7 +425,7 @@ class Documents[T]:
         except NeedsClient:
             return None
         plan.rewrites = True
-        return edits.send(self.database, self.name, plan, ids=list(self.ids_for(key)))
+        return edits.send_by_key(self.database, self.name, plan, key)
 
     def update_plan(self, assignments: Assignments | None, fields: Mapping[str, Any]) -> Plan:
         """Return the writer's plan for a result of `divided`. Raises NeedsClient."""

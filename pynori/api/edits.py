@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import decimal
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from datetime import UTC
 from decimal import Decimal
 from enum import Enum
@@ -21,6 +21,7 @@ from pynori.api.backend import Amounts, Edited
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of
+from pynori.api.keys import Key, ids_for, other_id_of
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.shapes import FieldShape
@@ -28,12 +29,19 @@ from pynori.api.models import Model
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
+from pynori.documents.numbers import id_prefix
 from pynori.errors import PynoriError
 from pynori.runtime.time.builtin import Builtin
 
 _EXACT_INTEGER_MAX = 2**53
 _UNMARKED = ("class", ())  # the type of any object without a class mark
 _DECIMAL_DIGITS_MAX = 19  # of a result in the engine
+
+
+class _FencedPlan(Plan, kw_only=True):
+    """A plan whose edit is declined unless the id in `fence` has that change vector, or no document for ""."""
+
+    fence: tuple[str, str]
 
 
 def are_possible(database: Connected) -> bool:
@@ -61,15 +69,25 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
 
 
-def delete(database: Connected, collection: str, ids: Sequence[str], spares_marked: bool = False) -> Edited | None:
-    """Delete the first of some documents that is in a collection."""
+def send_by_key(database: Connected, collection: str, plan: Plan, key: Key) -> Edited | None:
+    """Run an edit of the document that a key names.
+
+    The writer takes the first id that has a document. For an integer or a UUID that would be a guess if both had one,
+    so such an edit is left to the client unless the bare id is free.
+    """
+    prefix = id_prefix(collection) if collection else ""
+    if not isinstance(key, str):
+        plan = _FencedPlan(*msgspec.structs.astuple(plan), fence=(other_id_of(prefix, key), ""))
+    return send(database, collection, plan, ids=list(ids_for(prefix, key)))
+
+
+def delete(database: Connected, collection: str, key: Key, spares_marked: bool = False) -> Edited | None:
+    """Delete the document that a key names in a collection."""
     plan = Plan(deletes=True, type=_UNMARKED if spares_marked else None)
-    return send(database, collection, plan, ids=list(ids)) if are_possible(database) else None
+    return send_by_key(database, collection, plan, key) if are_possible(database) else None
 
 
-def increment(
-    database: Connected, collection: str, model: Model[Any], ids: Sequence[str], amounts: Amounts
-) -> Edited | None:
+def increment(database: Connected, collection: str, model: Model[Any], key: Key, amounts: Amounts) -> Edited | None:
     numbers = [number for _, by, first in amounts for number in (by, first)]
     if not are_possible(database) or not all(map(is_json_number, numbers)):
         return None
@@ -78,7 +96,7 @@ def increment(
     except NeedsClient:
         return None
     plan.set = {name: ("number", ("+", ("field", [name], "json", first), by)) for name, by, first in amounts}
-    return send(database, collection, plan, ids=list(ids))
+    return send_by_key(database, collection, plan, key)
 
 
 def knows_fields(model: Model[Any], attributes: Iterable[str]) -> bool:

@@ -114,6 +114,10 @@ class _OfDocument:
 
     @property
     def _id(self) -> str:
+        return self._documents.required(self._key, is_for_write=False).id
+
+    @property
+    def _id_to_write(self) -> str:
         return self._documents.required(self._key).id
 
 
@@ -122,7 +126,7 @@ class Attachments(_OfDocument):
 
     def all(self) -> list[Attachment]:
         """Return a description of each attachment."""
-        stored = self._documents.required(self._key)
+        stored = self._documents.required(self._key, is_for_write=False)
         self._documents.database.note_read(stored)
         metadata = decode(bytes(members_of(stored.json)[METADATA]))
         listed = metadata.get("@attachments") or ()
@@ -135,7 +139,7 @@ class Attachments(_OfDocument):
             content = io.BytesIO(content)
         if not hasattr(content, "read") or isinstance(content, io.TextIOBase):
             raise InvalidArgument(f"content must be bytes or a binary file, got a {type(content).__name__}")
-        put = partial(self._writes.put_attachment, self._id, name, content_type)
+        put = partial(self._writes.put_attachment, self._id_to_write, name, content_type)
         source = _source_of(content)
         shield = Shield(self._documents.database.backend.write_order)
         shield.run(partial(put, lambda: shield.read_in_caller(source())))
@@ -154,7 +158,7 @@ class Attachments(_OfDocument):
     @ordered("_documents.database")
     def delete(self, name: str) -> None:
         """Delete an attachment if it exists."""
-        self._writes.delete_attachment(self._id, name)
+        self._writes.delete_attachment(self._id_to_write, name)
 
 
 def _source_of(file: BinaryIO) -> Callable[[], Iterator[bytes]]:
@@ -235,12 +239,12 @@ class Counters(_OfDocument):
         """Add to a counter, creating it if necessary, and return its new value."""
         if not hasattr(by, "__index__") or not -(2**63) <= by < 2**63:
             raise InvalidArgument(f"by must be a 64-bit integer, got {by!r:.60}")
-        return self._writes.add_to_counter(self._id, name, int(by))
+        return self._writes.add_to_counter(self._id_to_write, name, int(by))
 
     @ordered("_documents.database")
     def delete(self, name: str) -> None:
         """Delete a counter if it exists."""
-        self._writes.delete_counter(self._id, name)
+        self._writes.delete_counter(self._id_to_write, name)
 
 
 class TimeSeries(_OfDocument):
@@ -284,7 +288,7 @@ class TimeSeries(_OfDocument):
             raise InvalidArgument(f"tag must have at most {limits.SERIES_TAG_SIZE_BYTES_MAX} bytes, got {tag!r:.60}")
         if self._name[:4].lower() == "inc:":
             raise InvalidArgument(f"an incremental time series takes no appends, got '{self._name}'")
-        id = self._id
+        id = self._id_to_write
         order = numpy.argsort(times_ms, kind="stable")
         for start in range(0, len(order), limits.SERIES_ARRAY_ENTRIES):
             part = order[start : start + limits.SERIES_ARRAY_ENTRIES]
@@ -320,7 +324,7 @@ class TimeSeries(_OfDocument):
     @ordered("_documents.database")
     def delete(self, start: Any = None, end: Any = None) -> None:
         """Delete the entries from `start` to `end`. `None` is an open end."""
-        self._writes.delete_series(self._id, self._name, *_range_ms(start, end))
+        self._writes.delete_series(self._id_to_write, self._name, *_range_ms(start, end))
 
 
 def _range_ms(start: Any, end: Any) -> tuple[int, int]:

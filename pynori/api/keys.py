@@ -7,6 +7,10 @@ meaning, so such a key gets a suffix, which `key_of` removes again.
 Older releases and other clients may have stored a document under a *bare id*, which is its key without the prefix. So a
 key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`.
 
+A bare id and the prefixed id of the same key are each other's *twin*. A collection's write never creates a document
+whose twin is in the collection (`twins.py`), but another client may. Each of such a *pair* is still named by its id as
+a string. An integer or a UUID cannot tell them apart, so a write by such a key is refused.
+
 A bare id with a slash is a *foreign id*, such as `orders/5` after a move to `Archive`. It is its document's only key,
 and `5` does not name it. So a move that takes a key away needs `full_ids=True`, and no read returns an object whose id
 field has the former key. No string tells whether it is a foreign id or a key, so the id of a document that was read is
@@ -26,7 +30,9 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from pynori.api.names import folded
-from pynori.documents.numbers import id_prefix
+from pynori.documents.prefixes import NEEDS_SUFFIX, SUFFIX
+from pynori.documents.prefixes import are_same_ids as are_same_ids
+from pynori.documents.prefixes import has_prefix as has_prefix
 from pynori.errors import AlreadyExists, InvalidArgument, KeyCollision
 
 if TYPE_CHECKING:
@@ -34,11 +40,8 @@ if TYPE_CHECKING:
 
 Key = str | int | UUID
 
-# It contains a slash, so that no key changes its id which earlier releases have put after the prefix.
-_SUFFIX = "/~"
-# A key that looks as if it had the suffix gets it too, or two keys would share an id.
-_NEEDS_SUFFIX = re.compile(r"[/|](?:/~)*\Z")
 _INTEGER = re.compile(r"0|-?[1-9][0-9]*")
+_TAGGED_NUMBER = re.compile(r"[0-9]+-[A-Z]{1,4}(?:\$.*)?")
 # A UUID finds an id in lower case or in capitals, but not one in mixed case.
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-F]{8}(?:-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
@@ -49,6 +52,17 @@ class OwnId(str):
     __slots__ = ()
 
 
+class ReturnedId(OwnId):
+    """A bare id that `Collection.key_of` has returned. It is an ordinary key in a collection with another `prefix`."""
+
+    prefix = ""
+
+
+def is_own_id(prefix: str, key: Key) -> bool:
+    """Return whether a new document with this key keeps it as its bare id."""
+    return type(key) is OwnId or (type(key) is ReturnedId and key.prefix == prefix)
+
+
 def id_of(prefix: str, key: Key) -> str:
     """Return the id that a new document with this key gets. Raises InvalidArgument for a key of another type.
 
@@ -57,16 +71,16 @@ def id_of(prefix: str, key: Key) -> str:
     if type(key) is not str:
         if not isinstance(key, str):
             return prefix + _text_of_number(prefix, key)
-        if type(key) is OwnId:
+        if is_own_id(prefix, key):
             return str.__str__(key)
         key = str.__str__(key)
     if key.startswith(prefix) or not key:
         return key
     if "/" in key and has_prefix(prefix, key):
         return prefix + key[len(prefix) :]
-    if key[-1] not in "/|~" or not _NEEDS_SUFFIX.search(key):
+    if key[-1] not in "/|~" or not NEEDS_SUFFIX.search(key):
         return prefix + key
-    return key if folded(key) == folded(prefix[:-1] + "|") else prefix + key + _SUFFIX
+    return key if folded(key) == folded(prefix[:-1] + "|") else prefix + key + SUFFIX
 
 
 def key_of(prefix: str, id: str) -> str:
@@ -74,8 +88,22 @@ def key_of(prefix: str, id: str) -> str:
     if not has_prefix(prefix, id):
         return id
     rest = id[len(prefix) :]
-    key = rest.removesuffix(_SUFFIX) if _NEEDS_SUFFIX.search(rest) else rest
+    key = rest.removesuffix(SUFFIX) if NEEDS_SUFFIX.search(rest) else rest
     return key if id_of(prefix, key) == prefix + rest else id
+
+
+def reversible_key_of(prefix: str, id: str) -> str:
+    """As `key_of`, but mark a bare id, so that `id_of` does not put the prefix before it."""
+    if has_prefix(prefix, id):
+        return key_of(prefix, id)
+    key = ReturnedId(id)
+    key.prefix = prefix
+    return key
+
+
+def has_generated_form(key: str) -> bool:
+    """Return whether a key looks like that of a generated id with a tag, such as `1-A`."""
+    return _TAGGED_NUMBER.fullmatch(key) is not None
 
 
 def number_of(prefix: str, id: str) -> int | None:
@@ -98,7 +126,7 @@ def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
         return f"{prefix}{key}", str(key)
     if type(key) is str and prefix and "/" not in key and key[-1:] not in "|":
         return key, prefix + key
-    if type(key) is OwnId:
+    if isinstance(key, OwnId):
         return ids_for(prefix, str.__str__(key))
     id = id_of(prefix, key)
     if not isinstance(key, str):
@@ -117,7 +145,7 @@ def other_id_of(prefix: str, key: Key) -> str:
     ids = ids_for(prefix, key)
     if len(ids) == 1:
         return ""
-    if type(key) is OwnId:
+    if is_own_id(prefix, key):
         return ids[1]
     return ids[0] if isinstance(key, str) else ids[0][len(prefix) :]
 
@@ -133,10 +161,6 @@ def is_key_of(prefix: str, key: object, id: str) -> bool:
     return id_of(prefix, key) == id_of(prefix, id)
 
 
-def has_prefix(prefix: str, id: str) -> bool:
-    return id.startswith(prefix) or folded(id[: len(prefix)]) == folded(prefix)
-
-
 def is_foreign_id(prefix: str, id: str) -> bool:
     """Return whether an id has another prefix than that of its collection."""
     return "/" in id and not has_prefix(prefix, id)
@@ -147,18 +171,26 @@ def is_same_id(id: str, stored: Stored) -> bool:
     return id == stored.id or are_same_ids(stored.collection, id, stored.id)
 
 
-def are_same_ids(collection: str, first: str, second: str) -> bool:
-    """Return whether two ids in a collection differ at most in the case of its prefix."""
-    if first == second:
-        return True
-    prefix = id_prefix(collection)
-    return first[len(prefix) :] == second[len(prefix) :] and has_prefix(prefix, first) and has_prefix(prefix, second)
-
-
 def collision(stored_id: str) -> KeyCollision:
     """Return the error that the writer would raise for a write under another spelling of this id."""
     return KeyCollision(
         f"the id differs only in case from that of document '{stored_id}'. Use that spelling, or another key."
+    )
+
+
+def twin_collision(id: str, twin_id: str) -> KeyCollision:
+    """Return the error for a write that would create the second document of a pair."""
+    return KeyCollision(
+        f"a new document '{id}' would have the same key as document '{twin_id}'. "
+        f"Pass id={twin_id!r} to replace that one, or use another key."
+    )
+
+
+def ambiguous_key(key: Key, first_id: str, second_id: str) -> KeyCollision:
+    """Return the error for a write by an integer or a UUID that names both documents of a pair."""
+    return KeyCollision(
+        f"the key {key} names two documents, '{first_id}' and '{second_id}'. Pass one of these ids as a string. "
+        "To use the key again, delete one of them, or give it another id with step.move() in a migration."
     )
 
 

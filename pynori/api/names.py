@@ -6,8 +6,9 @@ import re
 from functools import lru_cache
 
 from pynori import limits
+from pynori.documents.prefixes import folded as folded
 from pynori.errors import InvalidArgument
-from pynori.letters import has_newer_character, to_lower, to_upper
+from pynori.letters import has_newer_character, to_upper
 
 NAMES_CACHED = 256
 _ID = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
@@ -27,18 +28,6 @@ def collection_of_id(id: str) -> str | None:
 def _collection_of_prefix(prefix: str) -> str | None:
     is_word = _NAME.fullmatch(prefix) and not has_newer_character(prefix)
     return to_upper(prefix[0]) + prefix[1:] if is_word else None
-
-
-def folded(name: str) -> str:
-    """Return an id or a collection name in lower case, as the engine compares it.
-
-    `str.lower` gives other results for some Turkish and Greek letters.
-    """
-    if name.isascii():
-        return to_lower(name)
-    from pynori.text.filters import lower
-
-    return lower(name)
 
 
 def is_possible_id(id: str) -> bool:

@@ -599,6 +599,9 @@ class Session:
         ids = collection.ids_for(key)
         tracked_ids = [id for id in ids if folded(id) in self._tracked]
         if (value := self._object_among(collection, tracked_ids)) is not None:
+            possible_keys = {folded(id) for id in ids if self._known.get(folded(id), id) is not None}
+            if len(possible_keys) > 1 and not isinstance(key, str):
+                collection.existing_id(key, is_for_write=True)  # It refuses a key that names two documents.
             with self._undo_log.record(value):
                 update(self._required(value))
             return

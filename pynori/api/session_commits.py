@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from pynori.api import twins
 from pynori.api.backend import Command, Query, Transaction
 from pynori.api.connected import Connected
 from pynori.api.names import folded
@@ -47,7 +48,7 @@ class SessionCommits:
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         if transaction.commands:
-            return self._database.write(transaction)
+            return twins.write(self._database, transaction)
         try:
             return self._database.backend.write(transaction)
         except Forbidden:

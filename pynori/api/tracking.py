@@ -162,7 +162,8 @@ class Tracked:
                 carried_metadata(source) if source is not None and self.metadata is source.metadata else self.metadata
             )
             members = model.members(self.value) | {METADATA: carried}
-            return self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
+            put = self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
+            return self.collection.with_twin(put)
         members = self._members()
         metadata = self._stored_metadata
         if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:

@@ -25,7 +25,7 @@ import msgspec
 from pynori.api.backend import Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.keys import Key, is_same_id, other_id_of
+from pynori.api.keys import Key, is_same_id
 from pynori.api.names import folded, is_possible_id
 from pynori.api.querying.conditions import AllOf
 from pynori.api.querying.edit_plans import ticks_of
@@ -74,7 +74,7 @@ def upsert_in_database(
     id = new_id if key is None else documents.id_of(key)
     if not is_possible_id(id):  # A put has the error for it.
         return None
-    free_id = id if key is None else other_id_of(documents.prefix, key)
+    free_id = id if key is None else documents.other_id_of(key)
     command = documents.command_for(value, dict(members), id)
     if command.keeps_expiry:  # The body depends on the document that it replaces.
         return None

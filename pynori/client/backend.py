@@ -320,8 +320,10 @@ class ServerBackend(Backend):
                 raise
             raise ConcurrencyError(error.message) from error  # The next attempt reads from the new shards.
         except ConcurrencyError as error:
-            if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
-                self._ids.forget(error.document_id)
+            for command in commands:
+                prefix, slash, key = command.id.rpartition("/")
+                if command.is_generated and error.document_id in (command.id, key):
+                    self.forget_new_ids(prefix + slash)
             raise
         finally:
             self._cache.note_change()
@@ -432,6 +434,9 @@ class ServerBackend(Backend):
 
     def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         return self._ids.take(prefix, count, is_tagged)
+
+    def forget_new_ids(self, prefix: str) -> None:
+        self._ids.forget(prefix)
 
     def new_bulk_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         shards = self.router.shards

@@ -104,29 +104,28 @@ class ServerIds(Locked):
                 # Check the next ids of the range too. The default stands for an empty range.
                 first, last, tag = next(iter(ranges.ranges if ranges else ()), (1, 0, ""))
                 numbers = range(first, last + 1)[: limits.NEW_IDS_CHECKED]
-                free = self._without_documents([id, *ids_in(prefix, numbers, tag)])
+                free = self._without_documents(prefix, [id, *ids_in(prefix, numbers, tag)], is_tagged)
                 asker.free = weakref.ref(taker), free
             if id in free:
                 return id
 
-    def _without_documents(self, ids: list[str]) -> set[str]:
-        """Ask the server which of these ids have no document."""
+    def _without_documents(self, prefix: str, ids: list[str], is_tagged: bool) -> set[str]:
+        """Ask the server which of these ids have no document. An integer key must not be a bare id either."""
+        bare_ids = [] if is_tagged else [id.removeprefix(prefix) for id in ids]
         path = database_path(self._database, "/docs", {"metadataOnly": "true"})
-        reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids})))
+        reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids + bare_ids})))
         documents = reply.json()["Results"] if reply.status == 200 else []
         taken = {to_lower(document["@metadata"]["@id"]) for document in documents if document}
-        return {id for id in ids if to_lower(id) not in taken}
+        return {id for id in ids if to_lower(id) not in taken and id.removeprefix(prefix) not in taken}
 
-    def forget(self, id: str) -> None:
-        """Drop the range of an id that has turned out to be in use. The server's next range skips existing
-        documents.
-        """
-        run_blocking(self._forget_prefix, id[: id.rfind("/") + 1])
+    def forget(self, prefix: str) -> None:
+        """Drop the ranges of a prefix, whose numbers may be in use. The server's next range skips those."""
+        run_blocking(self._forget_prefix, prefix)
 
     def _forget_prefix(self, prefix: str) -> None:
         with self._lock:
-            for is_tagged in (True, False):
-                self._prefixes.pop((prefix, is_tagged), None)
+            for series in [series for series in self._prefixes if to_lower(series[0]) == to_lower(prefix)]:
+                del self._prefixes[series]
 
     def give_back(self) -> None:
         """Give the unused numbers back to the server, so that the next program continues with them.

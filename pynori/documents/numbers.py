@@ -78,10 +78,10 @@ def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int,
 
 
 def free_run_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int) -> int:
-    """As `free_from`. Without a suffix, also skip each number that is an id by itself, since that key names both."""
+    """As `free_from`. Also skip each number whose key is an id by itself, since that key would name both."""
     while True:
         first = free_from(database, prefix, suffix, first, count)
-        bare_first = first if suffix else free_from(database, "", "", first, count)
+        bare_first = free_from(database, "", suffix, first, count)
         if bare_first == first:
             return first
         first = bare_first

@@ -21,6 +21,7 @@ from pynori.documents.numbers import (
     RESTORED_POSITION,
     are_free,
     free_run_from,
+    last_taken,
     unique_id_tag,
 )
 from pynori.embed.folder_files import NODE_TAG
@@ -63,7 +64,8 @@ class NewIds:
             last_used, last_reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
             first = last_used + 1
             ids = _ids_from(prefix, suffix, first, count)
-            if count == 1 or not is_tagged or not are_free(self, ids):
+            is_checked_at_once = count > 1 and is_tagged and are_free(self, ids)
+            if not is_checked_at_once or last_taken(self, "", suffix, first, first + count - 1) is not None:
                 first = free_run_from(self, prefix, suffix, first, count)
                 ids = ids if first == last_used + 1 else _ids_from(prefix, suffix, first, count)
             last_used = first + count - 1
@@ -75,6 +77,16 @@ class NewIds:
             if len(self._ranges) > limits.ID_PREFIXES_KEPT:
                 del self._ranges[next(iter(self._ranges))]
         return ids
+
+    @with_our_errors
+    def skip(self, tag: str, last: int) -> None:
+        """Durably give up the numbers of a tag up to `last`, also those that are reserved already."""
+        tag = to_lower(tag)
+        with self._lock:
+            last_used, _ = self._ranges.get(tag) or (self._stored_number(tag), 0)
+            if last > last_used:
+                self._ranges.pop(tag, None)
+                self._note({tag: last})
 
     @with_our_errors
     def load(self, ids: Sequence[str], *, metadata_only: bool) -> LoadedDocuments:
