@@ -5,6 +5,7 @@ another value of a counter, another definition of an index, and so on. What is e
 import can be repeated. A new rule that would remove the database's own data is a clash too (`removals.py`).
 So is a new unique rule for a collection with own documents.
 A document whose key differs only in case from a stored one is refused even if the dump may replace, as a put is.
+So is a new one whose twin (`pynori/api/keys.py`) is stored, unless the dump has both.
 An element that cannot be read is none either, since the import leaves it out.
 
 The same pass counts the stored documents that came from this dump, to tell whether the database has any others.
@@ -28,6 +29,8 @@ from pynori.documents.counters import Counter
 from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
 from pynori.documents.names import find_named
+from pynori.documents.numbers import id_prefix
+from pynori.documents.prefixes import are_same_ids, twin_of
 from pynori.documents.series.commands import bounds_of, is_incremental
 from pynori.documents.series.times import time_of
 from pynori.dumps import legacy
@@ -64,7 +67,7 @@ DEFINITIONS = "definitions"
 REMOVALS = "new rules that would remove its own data"
 UNCHECKED = "new unique rules, which its own documents may break unless `unique=` has declared them first"
 # These are compared even if the dump may replace what the database has.
-_READ_IN_ANY_CASE = ("Docs", "Results", "Conflicts", "DatabaseRecord")
+_READ_IN_ANY_CASE = ("Docs", "Results", "Conflicts", "Tombstones", "DocsDeletions", "DatabaseRecord")
 
 
 class ClashSearch:
@@ -85,6 +88,8 @@ class ClashSearch:
         self._examples: dict[str, str] = {}
         self._collision_count = 0  # of the dump's documents whose keys are stored in another spelling
         self._collision_example = ""
+        self._twins: dict[int, str] = {}  # an example for each stored twin of a new document, by its `id_digest`
+        self._met_ids: set[int] = set()  # the `id_digest` of each stored document that the dump has or deletes
         self._unseen_collections = set(writes.options.collections)
         self._spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump is skipped
         self._indexes: dict[str, dict[str, Any]] = {}  # by name
@@ -133,6 +138,12 @@ class ClashSearch:
                 f"{self._collision_example}. Both cannot exist. Nothing was stored. Delete those stored "
                 "documents, skip the dump's with --script, or import it into a new database."
             )
+        if examples := [example for digest, example in self._twins.items() if digest not in self._met_ids]:
+            raise Conflict(
+                f"the dump has documents with the keys of stored ones that have other ids: {len(examples):,}, such as "
+                f"{examples[0]}. Nothing was stored. Delete those stored documents, skip the dump's with --script, or "
+                "import it into a new database."
+            )
         if self._counts and not self._options.replaces:
             listed = "; ".join(
                 f"{kind}: {count:,}, such as {self._examples[kind]}" for kind, count in self._counts.items()
@@ -155,6 +166,22 @@ class ClashSearch:
         if id.split("/", slash_count)[-1] != metadata.id.split("/", slash_count)[-1]:
             self._collision_count += 1
             self._collision_example = self._collision_example or f"'{id}' for the stored '{metadata.id}'"
+
+    def _note_twin(self, metadata: Metadata, json: bytes) -> None:
+        """Note the stored document that has the key of a new one in its collection, if the import would store that."""
+        collection = metadata.collection_name
+        if collection.startswith("@") or not metadata.id or not self._options.has_collection(collection):
+            return
+        twin_id = twin_of(id_prefix(collection), metadata.id)
+        if not (stored := self._stored_json(twin_id)):
+            return
+        twin = metadata_of(stored)
+        if lower(twin.collection_name) != lower(collection) or not are_same_ids(collection, twin_id, twin.id):
+            return
+        if self._selection.takes(metadata):
+            [(_, imported)] = self._selection.transformed([(metadata, json)])
+            if imported is not None:
+                self._twins[id_digest(twin.id)] = f"'{metadata.id}' for the stored '{twin.id}'"
 
     def _note_collection(self, section: str, text: bytes) -> None:
         if not self._unseen_collections:
@@ -192,6 +219,7 @@ class ClashSearch:
         metadata = metadata_of(json)
         if (stored := self._stored_json(metadata.id)) is None:
             self.has_met_deleted = self.has_met_deleted or self._was_deleted(metadata.id)
+            self._note_twin(metadata, json)
             return
         has_same_time = bool(stored and metadata.last_modified) and metadata_of(stored).ticks == metadata.ticks
         if metadata.collection == "@hilo":
@@ -203,6 +231,8 @@ class ClashSearch:
         imported = None
         if self._options.has_collection(metadata.collection_name) and self._selection.takes(metadata):
             [(_, imported)] = self._selection.transformed([(metadata, json)])
+        if imported is not None:
+            self._met_ids.add(id_digest(metadata.id))
         if imported is None:
             self._spared.add(lower(metadata.id))
         elif not stored or not is_equal_document(stored, imported, metadata, self._options):
@@ -235,6 +265,8 @@ class ClashSearch:
         id = tombstone.key.partition("\x1e")[0]
         if tombstone.type != "Revision" and self._owner_of(id) is not None:
             self._add(DOCUMENTS, f"'{id}'")
+            if tombstone.type == "Document":
+                self._met_ids.add(id_digest(id))
 
     # ---- counters and time series
 

@@ -13,9 +13,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from pynori import limits
 from pynori.documents.export.numbers import highest_number
 from pynori.documents.export.versions import is_archived
-from pynori.documents.numbers import ID_PREFIX
+from pynori.documents.numbers import ID_PREFIX, id_prefix
+from pynori.documents.prefixes import are_same_ids, twin_of
 from pynori.importer.contents import collection_of, content_digest, is_same_document, merged, with_ttl
 from pynori.importer.documents import DocumentMaker, Rejected
 from pynori.importer.extensions import as_line, conflict_version, extension_kind, owner_of
@@ -42,6 +44,10 @@ class Obstacle(Enum):
     SPELLING = (
         "{rows} would get another spelling of a stored id, such as {example}; ids are case-insensitive. "
         "Correct those ids, or use another --id-field or --new-ids."
+    )
+    TWIN = (
+        "{rows} would get the key of a stored document with another id, such as {example}. "
+        "Delete those stored documents, give the rows their ids, or use --new-ids."
     )
     COLLECTION = "{rows} would get the id of a document of another collection, such as {example}. Use --new-ids."
     FOREIGN = (
@@ -91,6 +97,8 @@ class Admission:
         self._examples: dict[Obstacle, str] = {}
         # For each id that the file has in conflict and the database without: whether one of the versions is equal.
         self._has_equal_version: dict[str, bool] = {}
+        # The stored twin of each new document, with an example for the refusal. A file that has both may bring both.
+        self._twins: dict[str, str] = {}
 
     def plan(self, rows: Sequence[Row]) -> list[Step]:
         """Return a step for each of the next rows."""
@@ -107,10 +115,14 @@ class Admission:
         self._row_count += len(rows)
         if self._target is not None:
             unique = [step for step, is_taken in zip(named, is_repeated, strict=True) if not is_taken]
+            new_steps = []
             for step, stored in zip(unique, self._target.stored([step.id for step in unique]), strict=True):
-                if stored is not None:
+                if stored is None:
+                    new_steps.append(step)
+                else:
                     self._keyless.discard(step.index)  # Its document has no other key to lose.
                     self._compare(step, rows[step.index - steps[0].index], stored)
+            self._find_twins(self._target, [step for step in new_steps if step.index not in self._bare_ids])
             self._compare_extensions(self._target, [step for step in steps if step.extension and not step.reason])
         for step in named:
             if step.index in self._keyless:
@@ -124,6 +136,9 @@ class Admission:
             if not has_equal_version:
                 counts[Obstacle.CONFLICT] += 1
                 examples.setdefault(Obstacle.CONFLICT, excerpt(id))
+        for twin_id in self._ids.others(list(self._twins)):
+            counts[Obstacle.TWIN] += 1
+            examples.setdefault(Obstacle.TWIN, self._twins[twin_id])
         return " ".join(
             obstacle.value.format(rows=f"{count} row{'s' * (count > 1)}", example=examples[obstacle])
             for obstacle, count in counts.items()
@@ -161,6 +176,20 @@ class Admission:
         for step, bare_id, stored in zip(steps, bare_ids, target.stored(bare_ids), strict=True):
             if stored is not None and lower(stored.collection) == collection_of(step.body):
                 step.id = bare_id
+
+    def _find_twins(self, target: Target, steps: list[Step]) -> None:
+        """Note the stored documents that have the key of a new one in its collection (`pynori/api/keys.py`)."""
+        candidates = []
+        for step in steps:
+            collection = collection_of(step.body)
+            twin_id = twin_of(id_prefix(collection), step.id)
+            if not collection.startswith("@") and 0 < len(twin_id.encode()) <= limits.ID_SIZE_BYTES_MAX:
+                candidates.append((step, collection, twin_id))
+        versions = target.stored([twin_id for _, _, twin_id in candidates]) if candidates else []
+        for (step, collection, twin_id), stored in zip(candidates, versions, strict=True):
+            is_in_collection = stored is not None and lower(stored.collection) == collection
+            if stored is not None and is_in_collection and are_same_ids(collection, twin_id, stored.id):
+                self._twins[stored.id] = f"{excerpt(step.id)} for {excerpt(stored.id)} (line {step.line})"
 
     def _refuse_repeated(self, step: Step, row: Row) -> None:
         if row.key:  # The rows of a SQL table have different keys, and nobody could give them others.

@@ -43,3 +43,15 @@ def test_a_dump_that_is_too_large_to_compare_leaves_the_document_out(tmp_path, m
 def test_case_counts_neither_in_the_prefix_nor_for_a_client_of_ravendb(tmp_path, id, options):
     import_ids(tmp_path / "db", [id], **options)
     assert origins(tmp_path / "db") == ["dump"]
+
+
+@pytest.mark.parametrize("replaces", [False, True])
+def test_a_dump_gives_no_key_a_second_document(tmp_path, replaces):
+    with pytest.raises(Conflict, match="'aB' for the stored 'links/aB'"):
+        import_ids(tmp_path / "db", ["links/1", "aB"], Replace=replaces)
+    assert origins(tmp_path / "db") == ["stored"]
+
+
+def test_a_dump_that_has_a_pair_brings_both_documents(tmp_path):
+    import_ids(tmp_path / "db", ["aB", "links/aB"], Replace=True)
+    assert origins(tmp_path / "db") == ["dump", "dump"]

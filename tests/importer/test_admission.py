@@ -265,3 +265,18 @@ def test_an_import_into_another_collection_takes_no_key_away_unasked(place: Plac
     place.load(text, collection="Archive", full_ids="")
     place.load(text, collection="Archive")
     assert place.documents() == {"orders/5": {"n": 1}}
+
+
+def lines_with_ids(*ids: str) -> str:
+    return "".join(json.dumps({"n": 1, "@metadata": {"@id": id, "@collection": "Rows"}}) + "\n" for id in ids)
+
+
+@pytest.mark.parametrize(("stored_id", "id"), [("ada", "rows/ada"), ("rows/ada", "ada")])
+def test_an_import_gives_no_key_a_second_document(place: Place, stored_id: str, id: str) -> None:
+    place.put(stored_id, n=1)
+    place.put("bob", "Others", n=1)
+    for choice in ({}, {"replace": ""}):
+        assert f"'{id}' for '{stored_id}'" in place.load(lines_with_ids("rows/bob", id), "refused", **choice)
+    assert place.documents().keys() == {stored_id, "bob"}
+    place.load(lines_with_ids(id, "rows/bob", "rows/eve", stored_id))  # The file has the pair itself.
+    assert place.documents().keys() == {id, stored_id, "bob", "rows/bob", "rows/eve"}
