@@ -72,6 +72,7 @@ def rename(documents: Documents[Any], new_name: str, *, merge: bool, full_ids: b
         return _carry_out(database.backend, order)
     finally:
         database.classes.forget(documents.name, new_name)
+        database.backend.forget_new_ids(id_prefix(new_name))  # The old name may have given out their numbers.
 
 
 def _new_id() -> str:

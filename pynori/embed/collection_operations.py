@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
+from pynori.documents.database import Database
 from pynori.embed.parts import EmbeddedParts
 from pynori.errors import OperationFailed
 from pynori.indexes.indexes import Indexes
@@ -26,6 +28,10 @@ class FolderSite(Site):
 
     async def change_record(self, change: Change) -> None:
         await self._embedded.replace_fields(change(self._embedded.record))
+
+    async def skip_numbers(self, database: Database, tag: str, last: int) -> bool:
+        await asyncio.to_thread(self._embedded.skip_numbers, tag, last)
+        return True
 
     def dependants(self) -> Iterable[Dependant]:
         return subscription_dependants(self._embedded.record.get(RECORD_FIELD, ()))

@@ -711,6 +711,7 @@ class Held(Backend):
                     self._record_at_open.fields,
                     self._after_commit,
                     self._note_commit,
+                    self._ids.skip,
                 )
                 self._precedence = self._parts.database.precedence
                 self.expiry.documents = self._parts.database.expiry

@@ -73,16 +73,25 @@ class EmbeddedParts:
     parts: Parts
 
     def __init__(
-        self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options,
-        record: dict[str, Any], after_commit: Callable[[Wake], None], committed: Wake,
-    ) -> None:  # fmt: skip
+        self,
+        store: DocumentStore,
+        writer: DocumentWriter,
+        directory: Path | None,
+        name: str,
+        options: Options,
+        record: dict[str, Any],
+        after_commit: Callable[[Wake], None],
+        committed: Wake,
+        skip_numbers: Callable[[str, int], None],
+    ) -> None:
         """`after_commit` registers a function to be called once, after the program's next write.
 
-        `committed` informs the program of the writes that the parts have made.
+        `committed` informs the program of the writes that the parts have made. `skip_numbers` is `NewIds.skip`.
         """
         self.clock = SystemClock()
         self.is_closed = False
         self.renew_index_holds: Wake = lambda: None
+        self.skip_numbers = skip_numbers
         self._after_commit = after_commit
         self._committed = committed
         self._announced_etag = store.last_etag

@@ -532,3 +532,14 @@ def test_compression_follows_a_rename(db):
     db.set_compression(["parts"])
     fill(db).rename("Items")
     assert db.compression() == ["parts", "Items"]
+
+
+def test_a_rename_discards_no_schema(memory):
+    parts, items = fill(memory), memory.collection("Items")
+    parts.set_schema({"required": ["number"]})
+    items.set_schema({"type": "object"})
+    with pytest.raises(InvalidArgument, match="another schema"):
+        parts.rename("Items")
+    assert (parts.schema(), len(items)) == ({"required": ["number"]}, 0)
+    items.remove_schema()
+    assert parts.rename("Items") == 4 and items.schema() == {"required": ["number"]}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -24,7 +25,7 @@ from pynori.documents.trial import try_batch
 from pynori.documents.unique_reports import first_duplicate
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import ConcurrencyError, DuplicateValue, UnclaimedValues, with_our_errors
-from pynori.parts.collections.site import ShardCall
+from pynori.parts.collections.site import ShardCall, Site
 from pynori.text.filters import lower
 
 _OF_ONE_VERSION: Final = ("@id", "@change-vector", "@last-modified", "@write-id")
@@ -99,7 +100,7 @@ def duplicate_error(rule: UniqueRule, first_id: str, second_id: str) -> Duplicat
 class Contents:
     """The documents of one instance. Belongs to its event loop."""
 
-    def __init__(self, database: Database, follow_record: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, database: Database, site: Site, follow_record: Callable[[], Awaitable[None]]) -> None:
         self._database = database
         self._calls: dict[str, ShardCall] = {
             "follow record": follow_record,
@@ -107,6 +108,7 @@ class Contents:
             "by prefix": self._by_prefix,
             "page": self._page,
             "last number": self._last_number,
+            "skip numbers": partial(site.skip_numbers, database),
             "check rules": self._check_rules,
             "try moves": self._try_moves,
             "try claims": self._try_claims,
@@ -218,6 +220,9 @@ class Shard:
 
     async def last_number(self, tag: str) -> int:
         return int(await self._call("last number", tag))
+
+    async def skip_numbers(self, tag: str, last: int) -> bool:
+        return bool(await self._call("skip numbers", tag, last))
 
     async def check_rules(self, names: Sequence[str]) -> None:
         await self._call("check rules", names)

@@ -58,7 +58,7 @@ class CollectionOperations(Part):
     """The renames and drops of an open database. It has to follow the record after the parts that enforce rules."""
 
     def __init__(self, database: Database, runner: TaskRunner, site: Site) -> None:
-        self.contents = Contents(database, self._follow_latest)
+        self.contents = Contents(database, site, self._follow_latest)
         self._database = database
         self._runner = runner
         self._site = site

@@ -46,6 +46,15 @@ def has_rules(record: Record, collection: str) -> bool:
     return bool(catalog_of(record).entry(collection).declarations) or schema_of(record, collection) is not None
 
 
+def refuse_other_schema(record: Record, old_name: str, new_name: str) -> None:
+    """Raise InvalidArgument if both names have schemas that differ, since only one of them could stay."""
+    if schema_of(record, old_name) is not None and has_own_schema(record, old_name, new_name):
+        raise InvalidArgument(
+            f"'{new_name}' has another schema than '{old_name}', and only one can stay. "
+            "Give both the same one first, or call remove_schema() on one of them."
+        )
+
+
 def refuse_other_settings(record: Record, old_name: str, new_name: str, is_merge: bool) -> None:
     """Raise InvalidArgument if the documents would come under settings that keep less of them."""
     for field, member in _KEEPING_SETTINGS:

@@ -6,6 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
+from pynori.documents.database import Database
+from pynori.documents.numbers import ID_PREFIX
 from pynori.indexes.indexes import Indexes
 from pynori.parts.collections.dependants import Dependant
 
@@ -37,6 +39,16 @@ class Site(ABC):
     def shard_calls(self) -> list[ShardCall]:
         """Return a way to call each shard, or nothing if the database is not sharded."""
         return []
+
+    async def skip_numbers(self, database: Database, tag: str, last: int) -> bool:
+        """Durably give up the numbers of a tag up to `last`. Return False if another shard gives them out.
+
+        This reserves a range after them. It is never given back, so no client can give back an earlier one either.
+        """
+        if database.neighbours is not None and not database.neighbours.holds(ID_PREFIX + tag):
+            return False
+        await database.next_hilo(tag, 0, None, "/", last)
+        return True
 
     @abstractmethod
     def dependants(self) -> Iterable[Dependant]:

@@ -24,6 +24,7 @@ from pynori import limits
 from pynori.documents.collection_operations import Horizon, Operation, Order, Stage, operations_in, with_operation
 from pynori.documents.conflict_check import incomplete_for_conflict
 from pynori.documents.database import Database
+from pynori.documents.numbers import id_prefix
 from pynori.documents.wire import counts_of, greatest_counts
 from pynori.errors import (
     AlreadyExists,
@@ -33,6 +34,7 @@ from pynori.errors import (
     Forbidden,
     LimitExceeded,
     OperationFailed,
+    Unavailable,
     with_our_errors,
 )
 from pynori.parts.catalog import catalog_of
@@ -160,6 +162,7 @@ class StageWork:
             return
         if not has_begun:
             self._site.check_renames()
+        settings.refuse_other_schema(self._site.record(), old_name, new_name)
         refuse_dependants(self._order, self._site.indexes.all(), self._site.dependants())
         old_records = await migrations.read_records(self._shards, old_name, collections)
         migrations.refuse_running(old_records)
@@ -255,8 +258,10 @@ class StageWork:
     # ---- the documents
 
     async def _write(self) -> None:
+        last_number = await self._pass_numbers_on(0)
         for shard in self._shards:
             await self._write_all(shard)
+        await self._pass_numbers_on(last_number)
         count = (await self._final_mark()).count + self._unmarked_count
         advanced = replace(self._operation, stage=Stage.ENDING, count=count)
         if self._new_name:
@@ -265,6 +270,23 @@ class StageWork:
             await self._advance(lambda record: (advanced, settings.move_rules(record, *names, lent_names)))
         else:
             await self._advance(lambda _: (advanced, {}))
+
+    async def _pass_numbers_on(self, skipped_number: int) -> int:
+        """Have the new name skip the numbers that the old one has given out, and return the highest of them.
+
+        Otherwise the former key of a moved document would find a new one. `skipped_number` is an earlier result.
+        """
+        if not self._new_name:
+            return 0
+        old_tag = id_prefix(self._old_name)[:-1]
+        new_tag = id_prefix(self._new_name)[:-1]
+        last_number = max([await shard.last_number(lower(old_tag)) for shard in self._shards])
+        if last_number <= skipped_number:
+            return skipped_number
+        for shard in self._shards:
+            if await shard.skip_numbers(new_tag, last_number):
+                return last_number
+        raise Unavailable(f"no shard gives out the numbers of '{self._new_name}' at present")
 
     async def _write_all(self, shard: Shard) -> None:
         """Move or delete the documents of one shard. The batches get smaller after a refusal, and larger otherwise."""
