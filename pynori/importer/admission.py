@@ -97,7 +97,7 @@ class Admission:
         self._examples: dict[Obstacle, str] = {}
         # For each id that the file has in conflict and the database without: whether one of the versions is equal.
         self._has_equal_version: dict[str, bool] = {}
-        # The stored twin of each new document, with an example for the refusal. A file that has both may bring both.
+        # Examples by the lower-case ids of the stored twins of new documents. A file that has both may bring both.
         self._twins: dict[str, str] = {}
 
     def plan(self, rows: Sequence[Row]) -> list[Step]:
@@ -125,6 +125,8 @@ class Admission:
             self._find_twins(self._target, [step for step in new_steps if step.index not in self._bare_ids])
             self._compare_extensions(self._target, [step for step in steps if step.extension and not step.reason])
         for step in named:
+            if self._twins:
+                self._twins.pop(lower(step.id), None)
             if step.index in self._keyless:
                 self._note(Obstacle.FOREIGN, step, excerpt(step.id))
         return steps
@@ -136,9 +138,9 @@ class Admission:
             if not has_equal_version:
                 counts[Obstacle.CONFLICT] += 1
                 examples.setdefault(Obstacle.CONFLICT, excerpt(id))
-        for twin_id in self._ids.others(list(self._twins)):
+        for example in self._twins.values():
             counts[Obstacle.TWIN] += 1
-            examples.setdefault(Obstacle.TWIN, self._twins[twin_id])
+            examples.setdefault(Obstacle.TWIN, example)
         return " ".join(
             obstacle.value.format(rows=f"{count} row{'s' * (count > 1)}", example=examples[obstacle])
             for obstacle, count in counts.items()
@@ -186,10 +188,13 @@ class Admission:
             if not collection.startswith("@") and 0 < len(twin_id.encode()) <= limits.ID_SIZE_BYTES_MAX:
                 candidates.append((step, collection, twin_id))
         versions = target.stored([twin_id for _, _, twin_id in candidates]) if candidates else []
+        examples = {}
         for (step, collection, twin_id), stored in zip(candidates, versions, strict=True):
             is_in_collection = stored is not None and lower(stored.collection) == collection
             if stored is not None and is_in_collection and are_same_ids(collection, twin_id, stored.id):
-                self._twins[stored.id] = f"{excerpt(step.id)} for {excerpt(stored.id)} (line {step.line})"
+                examples[lower(stored.id)] = f"{excerpt(step.id)} for {excerpt(stored.id)} (line {step.line})"
+        for id in self._ids.others(list(examples)):
+            self._twins[id] = examples[id]
 
     def _refuse_repeated(self, step: Step, row: Row) -> None:
         if row.key:  # The rows of a SQL table have different keys, and nobody could give them others.

@@ -272,6 +272,13 @@ def lines_with_ids(*ids: str) -> str:
 
 
 @pytest.mark.parametrize(("stored_id", "id"), [("ada", "rows/ada"), ("rows/ada", "ada")])
+def test_a_pair_is_admitted_if_its_stored_document_comes_first(near_place: Place, stored_id: str, id: str) -> None:
+    near_place.put(stored_id, n=1)
+    near_place.load(lines_with_ids(stored_id, id))
+    assert near_place.documents().keys() == {id, stored_id}
+
+
+@pytest.mark.parametrize(("stored_id", "id"), [("ada", "rows/ada"), ("rows/ada", "ada")])
 def test_an_import_gives_no_key_a_second_document(place: Place, stored_id: str, id: str) -> None:
     place.put(stored_id, n=1)
     place.put("bob", "Others", n=1)
