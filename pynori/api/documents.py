@@ -115,11 +115,9 @@ class Documents[T]:
     def twin_of(self, id: str) -> str:
         """Return the twin that the put of an id has to check, or "".
 
-        On shards, the check would make each put of a document with a generated id a transaction of two shards.
+        Shards have no such check. It would make each put a transaction of two shards, which fails while either is down.
         """
-        twin_id = twin_of(self.prefix, id)
-        if self.database.backend.is_sharded and keys.has_generated_form(twin_id):
-            return ""
+        twin_id = "" if self.database.backend.is_sharded else twin_of(self.prefix, id)
         return twin_id if is_possible_id(twin_id) else ""
 
     def other_id_of(self, key: Key) -> str:

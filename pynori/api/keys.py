@@ -7,9 +7,10 @@ meaning, so such a key gets a suffix, which `key_of` removes again.
 Older releases and other clients may have stored a document under a *bare id*, which is its key without the prefix. So a
 key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`.
 
-A bare id and the prefixed id of the same key are each other's *twin*. A collection's write never creates a document
-whose twin is in the collection (`twins.py`), but another client may. Each of such a *pair* is still named by its id as
-a string. An integer or a UUID cannot tell them apart, so a write by such a key is refused.
+A bare id and the prefixed id of the same key are each other's *twin*. A collection's write does not create a
+document whose twin is in the collection (`twins.py`), except by a whole id on shards. Another client may too. Each of
+such a *pair* is still named by its id as a string. An integer or a UUID cannot tell them apart, so a write by such a
+key is refused.
 
 A bare id with a slash is a *foreign id*, such as `orders/5` after a move to `Archive`. It is its document's only key,
 and `5` does not name it. So a move that takes a key away needs `full_ids=True`, and no read returns an object whose id
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
 Key = str | int | UUID
 
 _INTEGER = re.compile(r"0|-?[1-9][0-9]*")
-_TAGGED_NUMBER = re.compile(r"[0-9]+-[A-Z]{1,4}(?:\$.*)?")
 # A UUID finds an id in lower case or in capitals, but not one in mixed case.
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-F]{8}(?:-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
@@ -99,11 +99,6 @@ def reversible_key_of(prefix: str, id: str) -> str:
     key = ReturnedId(id)
     key.prefix = prefix
     return key
-
-
-def has_generated_form(key: str) -> bool:
-    """Return whether a key looks like that of a generated id with a tag, such as `1-A`."""
-    return _TAGGED_NUMBER.fullmatch(key) is not None
 
 
 def number_of(prefix: str, id: str) -> int | None:

@@ -13,6 +13,9 @@ from pynori.api.keys import ids_for, key_of
 from pynori.documents.prefixes import twin_of
 from pynori.errors import CollectionMismatch, KeyCollision
 
+# On shards, the put of a whole id involves only its own shard.
+checks_twins = pytest.mark.parametrize("connect", ["memory", "folder", "joined", "server", "cluster"], indirect=True)
+
 
 @dataclass
 class User:
@@ -54,6 +57,7 @@ def writers(db, users):
     ]
 
 
+@checks_twins
 def test_a_generated_number_skips_a_bare_id_that_is_newer_than_its_range(db):
     users = db.collection(User, unique=["name"])
     for number, write in enumerate(writers(db, users)):
@@ -62,6 +66,18 @@ def test_a_generated_number_skips_a_bare_id_that_is_newer_than_its_range(db):
         write(User(f"second {number}"))
     keys = [user.id for user in users]
     assert len(set(keys)) == len(keys) == 24
+
+
+@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
+def test_on_shards_a_number_that_meets_a_newer_bare_id_loses_nothing(db):
+    users = db.collection(User)
+    users.put(first := User("first"))
+    db.put(str(first.id + 1), {"name": "bare"}, collection="Users")
+    bare = users[first.id + 1]
+    users.put(User("second"))
+    with pytest.raises(KeyCollision, match="two documents"):
+        users.put(bare)
+    assert sorted(names(db).values()) == ["bare", "first", "second"]
 
 
 def test_a_generated_id_skips_a_bare_one(db):
@@ -74,6 +90,7 @@ def test_a_generated_id_skips_a_bare_one(db):
     assert [users[users.key_of(id)]["name"] for id in ids] == ["new"] * 3
 
 
+@checks_twins
 def test_a_full_id_does_not_duplicate_a_bare_one(db):
     db.put("ada", {"name": "bare"}, collection="Users")
     users = db.collection(Member, "Users", unique=["name"])
@@ -94,6 +111,7 @@ def test_a_bare_id_of_another_collection_or_spelling_is_no_obstacle(db):
     assert len(users) == 24
 
 
+@checks_twins
 def test_one_write_does_not_create_both_ids(db):
     users = db.collection("Users")
     db.put("ada", {"name": "bare"}, collection="Users")
@@ -107,6 +125,7 @@ def test_one_write_does_not_create_both_ids(db):
     assert names(db) == {}
 
 
+@checks_twins
 def test_a_save_notices_a_bare_id_that_is_newer_than_its_put(db):
     session = db.session()
     session.put({"name": "new"}, id="ada", collection="Users")
