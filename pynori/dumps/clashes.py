@@ -34,7 +34,7 @@ from pynori.documents.prefixes import are_same_ids, twin_of
 from pynori.documents.series.commands import bounds_of, is_incremental
 from pynori.documents.series.times import time_of
 from pynori.dumps import legacy
-from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
+from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of, with_chosen_rules
 from pynori.dumps.elements import (
     ConflictVersion,
     CounterGroup,
@@ -332,7 +332,7 @@ class ClashSearch:
             self._add(VALUES, f"'{value.key}'")
 
     def _check_record(self, text: bytes) -> None:
-        self._record |= (record := decoded(text, dict[str, Any]))
+        self._record |= (record := with_chosen_rules(decoded(text, dict[str, Any]), self._options))
         if self._options.replaces:
             return
         for name, value in record.items():

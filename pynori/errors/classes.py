@@ -55,7 +55,7 @@ class WrongKey(InvalidArgument):
 
 
 class KeyCollision(InvalidArgument):
-    """A write of `pynori.open` has an id that differs only in case from that of a stored document."""
+    """A write would give two documents one key, or keys that differ only in case, or its key names two documents."""
 
     code = "key_collision"
 
