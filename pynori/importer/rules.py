@@ -37,6 +37,34 @@ _HILO = "@hilo"
 _SOURCES_MAX = 10_000  # collections that are remembered; a file with more cannot be moved into one with its rules
 
 
+class _Histories:
+    """Finds the collections whose rows come with several histories. A *part* is one of some concatenated exports."""
+
+    def __init__(self) -> None:
+        self._by_source: dict[str, set[PastMigrations]] = {}  # of the parts that have ended
+        self._names: Catalog | None = None  # from the member of the present part
+        self.records = RecordedMigrations()  # of the present part, as is the next
+        self.sources: set[str] = set()
+
+    def begin_part(self, names: Catalog) -> None:
+        """Rows before the first member, as in a sorted file, belong to its part."""
+        if self._names is not None:
+            self._end_part()
+        self._names = names
+
+    def _end_part(self) -> None:
+        catalog = with_recorded(self._names or Catalog(), self.records.to_catalog())
+        for source in self.sources:
+            self._by_source.setdefault(source, set()).add(catalog.entry(source).migrations)
+        self.records = RecordedMigrations()
+        self.sources = set()
+
+    def find_mixed(self) -> str | None:
+        """Return such a collection, once all rows are read."""
+        self._end_part()
+        return next((source for source, histories in self._by_source.items() if len(histories) > 1), None)
+
+
 class FileRules:
     """The rules of one file. Any row may have some, because exports can be concatenated or sorted."""
 
@@ -48,6 +76,7 @@ class FileRules:
         self._skipped_records = RecordedMigrations()  # those of which only the names reach the target
         self._numbers: dict[str, int] = {}  # the highest that the source has generated, by tag
         self._migrations = Catalog()
+        self.histories = _Histories()
         self._sources: set[str] = set()  # the collections that the rows name, in lower case
 
     def add(self, member: bytes, line: int) -> None:
@@ -55,6 +84,7 @@ class FileRules:
         try:
             carried = CarriedRules.from_json(member)
             self._migrations = self._migrations.merged(carried.catalog.only_migrations())
+            self.histories.begin_part(carried.catalog.only_migrations())
             self._numbers = highest_numbers([self._numbers, carried.numbers or {}])
             self.has_history = True
             if not self._options.no_rules:
@@ -75,6 +105,7 @@ class FileRules:
         is_skipped = self._options.changes_ids or to_lower(self._options.collection or collection) != collection
         if collection == MIGRATIONS:
             (self._skipped_records if is_skipped else self.stored_records).add(id, json)
+            self.histories.records.add(id, json)
             self.has_history = True
         elif is_skipped and lower(id).startswith(lower(ID_PREFIX)):
             tag = lower(id[len(ID_PREFIX) :])
@@ -86,6 +117,7 @@ class FileRules:
         """Note the collection that a row names. The database's own ones have no rules."""
         if not collection.startswith("@") and len(self._sources) < _SOURCES_MAX:
             self._sources.add(to_lower(collection))
+            self.histories.sources.add(to_lower(collection))
 
     @property
     def are_present(self) -> bool:
@@ -134,6 +166,11 @@ class FileRules:
 
 def check_history(rules: FileRules, plan: Plan, target: Target) -> None:
     """Raise BrokenFile if the rows have been through other migrations than the collections that they would join."""
+    if (mixed := rules.histories.find_mixed()) is not None:
+        raise BrokenFile(
+            f"the rows for {excerpt(mixed)} have been through different migrations, so a later run would skip some or "
+            "change them twice. Nothing was stored. Export and import each part by itself."
+        )
     if not rules.has_history or not target.facts().document_count:
         return
     written = set()

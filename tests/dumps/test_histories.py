@@ -95,6 +95,17 @@ def test_an_import_that_would_change_no_document_is_not_refused(new_place, file)
     assert migrated_totals(target) == [0, 200]
 
 
+@pytest.mark.parametrize("options", ["", "--collection orders"])
+def test_concatenated_exports_need_the_same_history(new_place, options):
+    parts = [fill(new_place(), total, is_migrated=total < 3).run(f"export {options}").stdout for total in (1, 3)]
+    target = new_place()
+    for first, second in (parts[0], parts[1]), (parts[1], parts[0]):
+        Path("both.jsonl").write_text(first + second)
+        assert "different migrations" in " ".join(target.run("import both.jsonl", 1).output.split())
+    Path("both.jsonl").write_text(parts[0])
+    target.run("import both.jsonl")
+
+
 def test_files_that_say_nothing_of_migrations_are_imported(new_place):
     target = fill(new_place(), is_migrated=True)
     first, second = ({"total": n, "@metadata": {"@id": f"orders/{n}", "@collection": "Orders"}} for n in (1, 2))
