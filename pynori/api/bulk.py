@@ -31,7 +31,7 @@ from pynori import limits
 from pynori.api.backend import BulkTransaction, Command, Transaction, idle_work
 from pynori.api.document import ID_COLUMNS, METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.keys import Key, ReturnedId, number_of
+from pynori.api.keys import Key, number_of
 from pynori.api.long_writes import current_long_write, next_transaction
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.unanswered import is_refusal
@@ -240,7 +240,7 @@ class BulkPut:
                 self._row = number
                 raise InvalidArgument(
                     f"the row has the id '{id}', which this call has generated for an earlier row, and would replace "
-                    "that document. Yield a new object for each row."
+                    "that document. Yield a new object for each row, or put the rows with their own ids first."
                 )
 
     def _describe_row(self) -> str:
@@ -487,8 +487,6 @@ class BulkPut:
         names = list(map(str, keys))
         joined = "\n".join(names) + "\n"
         fits = len(prefix.encode(errors="replace")) + max(map(len, names)) <= limits.ID_SIZE_BYTES_MAX
-        if ReturnedId in map(type, keys):
-            return [], {}
         if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
             return [], {}
         ids = list(map(self._documents.id_of, names)) if "/" in joined else [prefix + name for name in names]

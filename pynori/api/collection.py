@@ -111,7 +111,7 @@ class Collection[T]:
 
     def key_of(self, id: str) -> str:
         """Return the key of an id, such as `"1-A"` for `"products/1-A"`. This is the inverse of `id_of`."""
-        return keys.reversible_key_of(self.documents.prefix, id)
+        return keys.key_of(self.documents.prefix, id)
 
     # ---- reads
 

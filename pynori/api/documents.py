@@ -30,7 +30,7 @@ from pynori.api.document import (
     stored_members,
 )
 from pynori.api.edit_types import NeedsClient
-from pynori.api.hidden_values import refuse_hiding
+from pynori.api.hidden_values import refuse_hiding, written_among
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
@@ -488,6 +488,9 @@ class Documents[T]:
         body = body_of(members | {METADATA: metadata}, stored.collection)
         if change is not None or assignments is not None:
             self.refuse_hiding(stored.id, stored.collection, original_json, body)
+        elif not model.shapes:  # A constant may replace what a former name has, but must not be hidden under one.
+            former_names = written_among(self.database.classes.former_names(stored.collection), fields)
+            refuse_hiding(former_names, stored.id, original_json, body)
         return body
 
     def refuse_hiding(self, id: str, collection: str, before: bytes, after: bytes) -> None:

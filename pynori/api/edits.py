@@ -21,6 +21,7 @@ from pynori.api.backend import Amounts, Edited
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of
+from pynori.api.hidden_values import written_among
 from pynori.api.keys import Key, ids_for, other_id_of
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS
@@ -52,8 +53,10 @@ def are_possible(database: Connected) -> bool:
 def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:
     """Run an edit. `candidates` are fields of `Edit`."""
     is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
-    if is_computed and plan.type is None and database.classes.former_names(collection):
-        return None
+    if plan.set and plan.type is None:
+        former_names = database.classes.former_names(collection)
+        if former_names and (is_computed or written_among(former_names, plan.set)):
+            return None
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)

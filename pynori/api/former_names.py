@@ -37,14 +37,13 @@ class FormerNames:
     model: Model[Any]
 
     def successors_of(self, rule: UniqueRule) -> Iterator[UniqueRule]:
-        """Yield the rule under the names that the class writes, with all the names that it reads."""
+        """Yield the rule under the names that the class writes, if those differ, with all the names that it reads."""
         for readers in product(*(_readers_of(self.model.kind, path) for path in rule.paths)):
             new_paths = {path: reader.written for path, reader in zip(rule.paths, readers, strict=True)}
-            if len(set(new_paths.values())) < len(new_paths):
+            if tuple(new_paths.values()) == rule.paths or len(set(new_paths.values())) < len(new_paths):
                 continue
             other_paths = {reader.written: product(*reader.read_names) for reader in readers}
-            successor = rule if tuple(new_paths.values()) == rule.paths else rule.renamed(new_paths)
-            yield successor.with_other_paths(other_paths)
+            yield rule.renamed(new_paths).with_other_paths(other_paths)
 
 
 @lru_cache(NAMES_CACHED)

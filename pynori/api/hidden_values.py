@@ -6,7 +6,7 @@ An increment of the missing `hits` would start at zero, and a class with `Former
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
@@ -68,6 +68,11 @@ def _fields_of(kind: Any) -> list[FieldShape]:
         if (base := shapes.shape_of(kind)) is not None:
             return list({field.name: field for shape in base.family() for field in shape.fields}.values())
     return []
+
+
+def written_among(former_names: Sequence[FormerName], fields: Container[str]) -> list[FormerName]:
+    """Return the former names that new values for some top-level fields would write."""
+    return [former for former in former_names if len(former.path) == 1 and former.name in fields]
 
 
 def refuse_hiding(former_names: Sequence[FormerName], id: str, before: bytes, after: bytes) -> None:

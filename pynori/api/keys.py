@@ -52,17 +52,6 @@ class OwnId(str):
     __slots__ = ()
 
 
-class ReturnedId(OwnId):
-    """A bare id that `Collection.key_of` has returned. It is an ordinary key in a collection with another `prefix`."""
-
-    prefix = ""
-
-
-def is_own_id(prefix: str, key: Key) -> bool:
-    """Return whether a new document with this key keeps it as its bare id."""
-    return type(key) is OwnId or (type(key) is ReturnedId and key.prefix == prefix)
-
-
 def id_of(prefix: str, key: Key) -> str:
     """Return the id that a new document with this key gets. Raises InvalidArgument for a key of another type.
 
@@ -71,7 +60,7 @@ def id_of(prefix: str, key: Key) -> str:
     if type(key) is not str:
         if not isinstance(key, str):
             return prefix + _text_of_number(prefix, key)
-        if is_own_id(prefix, key):
+        if type(key) is OwnId:
             return str.__str__(key)
         key = str.__str__(key)
     if key.startswith(prefix) or not key:
@@ -90,15 +79,6 @@ def key_of(prefix: str, id: str) -> str:
     rest = id[len(prefix) :]
     key = rest.removesuffix(SUFFIX) if NEEDS_SUFFIX.search(rest) else rest
     return key if id_of(prefix, key) == prefix + rest else id
-
-
-def reversible_key_of(prefix: str, id: str) -> str:
-    """As `key_of`, but mark a bare id, so that `id_of` does not put the prefix before it."""
-    if has_prefix(prefix, id):
-        return key_of(prefix, id)
-    key = ReturnedId(id)
-    key.prefix = prefix
-    return key
 
 
 def number_of(prefix: str, id: str) -> int | None:
@@ -140,7 +120,7 @@ def other_id_of(prefix: str, key: Key) -> str:
     ids = ids_for(prefix, key)
     if len(ids) == 1:
         return ""
-    if is_own_id(prefix, key):
+    if type(key) is OwnId:
         return ids[1]
     return ids[0] if isinstance(key, str) else ids[0][len(prefix) :]
 

@@ -11,7 +11,6 @@ only if the caller reads the same value in it.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import MAXYEAR, MINYEAR
@@ -134,7 +133,7 @@ class Upsert:
     def put_under(self, key: Key, put: Callable[[str | None], str]) -> str:
         """Write the value under its own key, and return the id. `put` does so with an expected change vector.
 
-        Replacing a document that has another value may be a rename or a collision of ids, so that gives a warning.
+        Raises AlreadyExists if that document has another value, since the object may be a copy with the old id.
         """
         documents = self._documents
         if not any(map(is_possible_id, documents.ids_for(key))):  # The put has the error for it.
@@ -152,11 +151,10 @@ class Upsert:
         if (owner := self._find_owner()) is not None:
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         if value_under(self._rule, stored.json) is not None:
-            message = (
-                f"upsert() replaces document '{stored.id}', which has the object's id and another value of "
+            raise AlreadyExists(
+                f"upsert() would replace document '{stored.id}', which has the object's id and another value of "
                 f"{', '.join(self._fields)}. Clear the id to create a document, or use put() to replace this one."
             )
-            warnings.warn(message, RuntimeWarning, stacklevel=1)
         return self._replace(id, {id: stored.change_vector}, {})
 
     def _has_value(self, stored: Stored) -> bool:

@@ -187,13 +187,17 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
         )
 
     def renamed(self, new_paths: Mapping[Path, Path]) -> UniqueRule:
-        """Return a rule for the new path of each field, which reads the old ones too. Its class gives it defaults."""
+        """Return this rule with a new path for each field, which reads the old ones too.
+
+        Everything else stays, so documents that are duplicates under this rule are so under the new one.
+        """
         readings = {}
         for path, reading in self.readings_by_path.items():
             other_paths = tuple(other for other in (path, *reading.other_paths) if other != new_paths[path])
-            readings[new_paths[path]] = FieldReading(reading.type, other_paths=other_paths)
+            readings[new_paths[path]] = replace(reading, other_paths=other_paths)
         time_paths = frozenset(new_paths[path] for path in self.time_paths if path in new_paths)
-        rule = UniqueRule(self.collection, tuple(sorted(readings)), self.ignores_case, time_paths)
+        # No class has compared its objects with the values under the new paths.
+        rule = replace(self, paths=tuple(sorted(readings)), time_paths=time_paths, is_interpreted=False)
         return rule.with_readings(readings)
 
     def with_other_paths(self, other_paths: Mapping[Path, Iterable[Path]]) -> UniqueRule:

@@ -79,7 +79,6 @@ def history_of(db, kind, seed):
 
 @pytest.mark.parametrize("kind", [Named, Numbered])
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.filterwarnings("ignore:upsert.. replaces document")
 def test_the_database_and_the_client_get_the_same_results(db, memory, monkeypatch, kind, seed):
     monkeypatch.setattr(memory.backend, "upsert", lambda request: None)
     for actual, expected in zip(history_of(db, kind, seed), history_of(memory, kind, seed), strict=True):
@@ -161,15 +160,14 @@ def test_a_declined_upsert_skips_no_id_and_replaces_no_stranger(db, monkeypatch)
 
 @pytest.mark.parametrize("is_declined", [False, True])
 @pytest.mark.parametrize(("kind", "key"), [(Named, "users/1"), (Numbered, 1)])
-@pytest.mark.filterwarnings("error::RuntimeWarning")
-def test_an_upsert_warns_before_it_replaces_a_document_with_another_value(db, monkeypatch, is_declined, kind, key):
+def test_an_upsert_does_not_replace_a_document_with_another_value(db, monkeypatch, is_declined, kind, key):
     if is_declined:
         monkeypatch.setattr(db.backend, "upsert", lambda request: None)
     users = db.collection(kind, "Users", unique=["email"])
     for badge in (1, 2):
         users.upsert(kind("ada", badge, key), on="email")
     for email in ("bob", None):
-        with pytest.raises(RuntimeWarning, match="another value of email"):
+        with pytest.raises(errors.AlreadyExists, match="another value of email"):
             users.upsert(kind(email, 3, key), on="email")
     db.put("users/2", {"email": "bob", "badge": 0})
     assert users.upsert(kind("bob", 4, key), on="email") == "users/2"
@@ -177,9 +175,9 @@ def test_an_upsert_warns_before_it_replaces_a_document_with_another_value(db, mo
     users.update(key, email=None)
     assert users.upsert(kind(None, 5, key), on="email") == "users/1"
     users.upsert(kind("eve", 6, key), on="email")
-    with pytest.warns(RuntimeWarning, match="another value"):
+    with pytest.raises(errors.AlreadyExists, match="another value"):
         users.upsert(kind("eva", 7, key), on="email")
-    assert users[key] == kind("eva", 7, key)
+    assert users[key] == kind("eve", 6, key)
 
 
 @pytest.mark.parametrize("id", ["shops/1", "shops/2"])

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import METADATA, Document, body_of, has_assigned_expiry, own_metadata, set_ttl
-from pynori.api.keys import are_same_ids, collision, has_prefix, id_of, ids_for, key_of
+from pynori.api.keys import Key, are_same_ids, collision, has_prefix, id_of, ids_for, is_key_of, key_of, number_of
+from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
@@ -158,6 +159,7 @@ class MigrationStep:
             )
         else:
             self.delete(id)
+        _move_key(document, source, target.id, collection)
         _place(document, target, collection)
         return target.id
 
@@ -217,6 +219,17 @@ def _refuse_lost_key(source: Copy, new_id: str, collection: str) -> None:
         f"document. Pass the new id '{id_of(id_prefix(collection), key)}' or, if your programs use only full ids, "
         "full_ids=True."
     )
+
+
+def _move_key(document: Document, source: Copy, new_id: str, collection: str) -> None:
+    """Give the new key to an id field that has the old one, or the next put of its object would use that."""
+    for name in ID_FIELDS:
+        key = document.get(name)
+        if isinstance(key, Key) and is_key_of(id_prefix(source.collection), key, source.id):
+            prefix = id_prefix(collection)
+            if not is_key_of(prefix, key, new_id):
+                number = number_of(prefix, new_id) if isinstance(key, int) else None
+                document[name] = key_of(prefix, new_id) if number is None else number
 
 
 def _validate_collection(collection: object, id: str) -> str:

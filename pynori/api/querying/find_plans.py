@@ -188,6 +188,8 @@ def declared_column(root: FieldPath, given: str | Field) -> IndexColumn:
         reason = (
             "a name has a dot or a bracket" if has_signs else "only its class can tell its value from the stored one"
         )
+        if path.is_renamed:
+            reason = "it has former names or aliases. Declare the index after a migration has made those needless."
         raise InvalidArgument(f"'{path.title}' cannot be indexed, because {reason}") from None
     # As in `_test_of`, the nested field of a dict may turn out to be in the items of a list.
     may_be_in_list = path.root is Any and len(path.steps) > 1 and not key.is_descending

@@ -1,7 +1,5 @@
 """No write of a collection gives a key a second document, or guesses between two that have one key."""
 
-import copy
-import pickle
 from dataclasses import dataclass
 from itertools import product
 from uuid import UUID
@@ -9,7 +7,8 @@ from uuid import UUID
 import pyarrow
 import pytest
 
-from pynori.api.keys import ids_for, key_of
+from pynori import Migration
+from pynori.api.keys import OwnId, ids_for, key_of
 from pynori.documents.prefixes import twin_of
 from pynori.errors import CollectionMismatch, KeyCollision
 
@@ -121,7 +120,7 @@ def test_one_write_does_not_create_both_ids(db):
         users.put(bare, batch=batch)
         users.put({"name": "new"}, id="ada", batch=batch)
     with pytest.raises(KeyCollision):
-        db.collection(Member, "Users").put_many([Member(users.key_of(bare.id)), Member("users/ada")])
+        db.collection(Member, "Users").put_many([Member(OwnId(bare.id)), Member("users/ada")])
     assert names(db) == {}
 
 
@@ -225,14 +224,21 @@ def test_numbers_that_are_given_back_after_a_merge_stay_skipped(connect):
 
 
 @pytest.mark.parametrize("id", ["memos/1-A", "ada"])
-def test_id_of_undoes_key_of_for_a_bare_id(memory, id):
+def test_the_key_of_a_bare_id_finds_its_document(memory, id):
     notes = memory.collection("Notes")
-    key = notes.key_of(id)
-    assert (
-        key == id == notes.id_of(key) == notes.id_of(copy.deepcopy(key)) == notes.id_of(pickle.loads(pickle.dumps(key)))
-    )
-    assert memory.collection("Cards").put({}, id=key) == f"cards/{id}"
-    assert notes.put({"key": key}, id=key) == id and notes[key] == {"key": id}
-    assert notes.where(notes.fields.key == key).count() == notes.count("key = $key", key=key) == 1
-    members = memory.collection(Member)
-    assert members[members.put(Member("a", key))] == members.update("a", name=key) == Member("a", id)
+    memory.put(id, {}, collection="Notes")
+    assert notes[notes.key_of(id)].id == id
+
+
+def test_key_of_leaves_a_key_as_it_is(memory):
+    notes = memory.collection("Notes")
+    assert notes.put({}, id=notes.key_of("ada")) == notes.id_of(notes.key_of("ada")) == "notes/ada"
+
+
+@pytest.mark.parametrize("kind", [User, Member])
+def test_a_move_gives_the_new_key_to_the_id_field(memory, kind):
+    users = memory.collection(kind, "Users")
+    key_type = int if kind is User else str
+    users.put(kind(name="ada", id=key_type(1)))
+    memory.migrate([Migration("shift", "Users", lambda user, step: step.move(user.id, "users/1001") and None)])
+    assert users[1001] == kind(name="ada", id=key_type(1001))

@@ -166,3 +166,40 @@ def test_a_name_with_brackets_is_one_key(db: pynori.Database) -> None:
     assert rows["literal"] == {"n": 1, "tags[]": "x", "a[0]": 8}
     assert rows.where(P["tags[]"] == "x").delete() == 1
     assert [row.id for row in rows] == ["rows/lists"]
+
+
+@dataclass
+class Named:
+    name: str = "guest"
+    tenant: str = "main"
+
+
+@dataclass
+class LoggedIn:
+    login: Annotated[str, Formerly("name")] = "guest"
+    tenant: str = "main"
+
+
+@pytest.mark.parametrize("by_migration", [False, True])
+def test_the_rule_of_a_renamed_field_keeps_all_defaults(db: pynori.Database, by_migration) -> None:
+    dicts = db.collection("Users")
+    dicts.put_many([{"name": "ada"}, {}])
+    db.collection(Named, "Users", unique=[("tenant", "name")])
+    if by_migration:
+        db.migrate([Migration("login", "Users", Rename("name", "login"))])
+    else:
+        db.collection(LoggedIn, "Users").put(LoggedIn("bob"))
+    db.delete_index("Unique/Users/name/tenant")
+    for login in "ada", "guest":
+        with pytest.raises(DuplicateValue):
+            dicts.put({"login": login, "tenant": "main"})
+
+
+def test_an_update_does_not_hide_a_constant_under_a_former_name(db: pynori.Database) -> None:
+    id = db.collection(LoggedIn, "Users").put(LoggedIn("ada"))
+    dicts = db.collection("Users")
+    for update in lambda: dicts.update(id, name="bob"), lambda: dicts.where().update(name="bob"):
+        with pytest.raises(InvalidArgument, match="hides a value"):
+            update()
+    assert dicts.update(id, login="bob") == {"login": "bob", "tenant": "main"}
+    assert dicts.update(dicts.put({"name": "eve"}), name="eva") == {"name": "eva"}
