@@ -466,7 +466,7 @@ class BulkPut:
         documents = self._documents
         if not documents.model.numbers_ids:
             return {}
-        return dict.fromkeys(filter(None, map(documents.twin_of, ids)), "")
+        return dict.fromkeys((id.removeprefix(documents.prefix) for id in ids), "")
 
     @cached_property
     def _own_ids(self) -> set[str]:

@@ -412,6 +412,9 @@ class Collection[T]:
             value: The object to store.
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
+
+        Raises:
+            AlreadyExists: No document has the value, and the object's own id names one with another value.
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 
@@ -551,7 +554,7 @@ class Collection[T]:
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
-        if self.documents.may_be_unreadable(id):
+        if self.documents.may_be_unreadable(id) or self.documents.unknown_former_names(self.name):
             return self._increment_here(id, amounts)
         if (edited := edits.increment(self._database, self.name, self.model, id, numbers)) is not None:
             if edited.written is None:
@@ -559,9 +562,7 @@ class Collection[T]:
             return self.documents.object_of(edited.written, edited.json)
         stored = self.documents.required(id)
         self.documents.require_readable_key(stored)
-        if not self.model.shapes and (
-            has_long_number(members_of(stored.json), amounts) or self._database.classes.former_names(stored.collection)
-        ):
+        if not self.model.shapes and has_long_number(members_of(stored.json), amounts):
             return self._increment_here(id, amounts)
         return self._increment_without_class(stored, numbers)
 
@@ -598,7 +599,8 @@ class Collection[T]:
             if not self.model.shapes:
                 value = decode_exactly(stored.json)
             sums = add_amounts(value, amounts)
-            self.documents.refuse_hiding(stored.id, self.name, stored.json, to_json(members_of(stored.json) | sums))
+            present = {self.model.field(name).name: 0 for name in sums}  # Only their names matter.
+            self.documents.refuse_hiding(stored.id, self.name, stored.json, to_json(members_of(stored.json) | present))
             return self.update(stored.id, sums, expected_change_vector=stored.change_vector)
 
         return self._database.backend.retried(self.id_of(id), attempt)

@@ -14,6 +14,7 @@ import msgspec
 
 from pynori.api.base_classes import OWN, UNKNOWN, Standing, Unmarked, find_standing, is_among, note_recorded_union
 from pynori.api.document import Members, decode, members_of
+from pynori.api.hidden_values import unknown_to
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS, mark_to_store
 from pynori.api.mapping.relatives import ancestors_of, viewed_by
@@ -96,6 +97,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             if use >= self._use:
                 self._standing = standing
+                self.unknown_former_names = unknown_to(self._plain, record)
                 self._has_relatives = len(self.shapes) == 1 and (standing.is_exclusive or bool(self.relatives()))
                 self._use = use
                 self._reads_whole = (

@@ -42,6 +42,7 @@ from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
+from pynori.documents.classes import FormerName
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
 from pynori.documents.prefixes import twin_of
@@ -112,12 +113,13 @@ class Documents[T]:
                 raise keys.ambiguous_key(key, stored.id, other.id)
         return stored
 
-    def twin_of(self, id: str) -> str:
+    def twin_of(self, id: str, is_generated: bool = False) -> str:
         """Return the twin that the put of an id has to check, or "".
 
-        Shards have no such check. It would make each put a transaction of two shards, which fails while either is down.
+        The check makes a put a transaction of two shards, so they have it only for a generated number, which would
+        otherwise take the key of a stored document.
         """
-        twin_id = "" if self.database.backend.is_sharded else twin_of(self.prefix, id)
+        twin_id = "" if self.database.backend.is_sharded and not is_generated else twin_of(self.prefix, id)
         return twin_id if is_possible_id(twin_id) else ""
 
     def other_id_of(self, key: Key) -> str:
@@ -128,7 +130,7 @@ class Documents[T]:
         """Return a put for `twins.write`. A tagged id needs no check, since its generator has skipped the twins."""
         if put.expected or (put.is_generated and not self.model.numbers_ids):
             return put
-        return msgspec.structs.replace(put, twin_id=self.twin_of(put.id))
+        return msgspec.structs.replace(put, twin_id=self.twin_of(put.id, put.is_generated))
 
     def places_of(self, given_keys: Sequence[Key], reads_all: bool) -> tuple[list[str], dict[str, str]]:
         """Return the ids under which to write some keys, and the checks that their other ids are still free.
@@ -422,6 +424,8 @@ class Documents[T]:
             plan = self.update_plan(assignments, fields)
         except NeedsClient:
             return None
+        if edits.may_hide(self.unknown_former_names(self.name), plan):
+            return None
         plan.rewrites = True
         return edits.send_by_key(self.database, self.name, plan, key)
 
@@ -488,15 +492,26 @@ class Documents[T]:
         body = body_of(members | {METADATA: metadata}, stored.collection)
         if change is not None or assignments is not None:
             self.refuse_hiding(stored.id, stored.collection, original_json, body)
-        elif not model.shapes:  # A constant may replace what a former name has, but must not be hidden under one.
-            former_names = written_among(self.database.classes.former_names(stored.collection), fields)
-            refuse_hiding(former_names, stored.id, original_json, body)
+        elif fields:  # A constant may replace what a former name has, but must not be hidden under one.
+            refuse_hiding(self.former_names_among(fields, stored.collection), stored.id, original_json, body)
         return body
 
-    def refuse_hiding(self, id: str, collection: str, before: bytes, after: bytes) -> None:
-        """Raise InvalidArgument if the new JSON of a dict would hide a value under a former name of a field."""
+    def unknown_former_names(self, collection: str) -> Sequence[FormerName]:
+        """Return the former names in a collection that the model does not read together with their fields."""
         if not self.model.shapes:
-            refuse_hiding(self.database.classes.former_names(collection), id, before, after)
+            return self.database.classes.former_names(collection)
+        self.model.prepare(writes=True)
+        return self.model.unknown_former_names
+
+    def former_names_among(self, fields: Iterable[str], collection: str) -> list[FormerName]:
+        """Return those of `unknown_former_names` that new values for some attributes would write."""
+        if not (former_names := self.unknown_former_names(collection)):
+            return []
+        return written_among(former_names, {self.model.field(name).name for name in fields if name != METADATA})
+
+    def refuse_hiding(self, id: str, collection: str, before: bytes, after: bytes) -> None:
+        """Raise InvalidArgument if the new JSON would hide a value under a former name of a field."""
+        refuse_hiding(self.unknown_former_names(collection), id, before, after)
 
     def require_own_class(self, key: Key) -> None:
         """Raise DocumentDoesNotFit before a write removes a document that belongs to a relative of the class."""

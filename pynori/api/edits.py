@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import decimal
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC
 from decimal import Decimal
 from enum import Enum
@@ -29,6 +29,7 @@ from pynori.api.mapping.shapes import FieldShape
 from pynori.api.models import Model
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
+from pynori.documents.classes import FormerName
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
 from pynori.documents.numbers import id_prefix
 from pynori.errors import PynoriError
@@ -52,11 +53,6 @@ def are_possible(database: Connected) -> bool:
 
 def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:
     """Run an edit. `candidates` are fields of `Edit`."""
-    is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
-    if plan.set and plan.type is None:
-        former_names = database.classes.former_names(collection)
-        if former_names and (is_computed or written_among(former_names, plan.set)):
-            return None
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)
@@ -70,6 +66,14 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
             return None
     stop_if_cancelled(begins_write=True)
     return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
+
+
+def may_hide(former_names: Sequence[FormerName], plan: Plan) -> bool:
+    """Return whether an edit may hide a value under one of these names, which only the client can check."""
+    if not former_names:
+        return False
+    is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
+    return is_computed or bool(written_among(former_names, plan.set))
 
 
 def send_by_key(database: Connected, collection: str, plan: Plan, key: Key) -> Edited | None:

@@ -13,11 +13,14 @@ from functools import lru_cache
 from itertools import product
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.shapes import FieldShape
 from pynori.api.models import Model
 from pynori.api.names import NAMES_CACHED
+from pynori.api.rule_readings import readings_of
 from pynori.documents.classes import distinct
 from pynori.documents.unique_rules import Path, UniqueRule
 
@@ -43,7 +46,14 @@ class FormerNames:
             if tuple(new_paths.values()) == rule.paths or len(set(new_paths.values())) < len(new_paths):
                 continue
             other_paths = {reader.written: product(*reader.read_names) for reader in readers}
-            yield rule.renamed(new_paths).with_other_paths(other_paths)
+            yield self._with_own_defaults(rule.renamed(new_paths).with_other_paths(other_paths), rule.paths)
+
+    def _with_own_defaults(self, successor: UniqueRule, old_paths: tuple[Path, ...]) -> UniqueRule:
+        readings = successor.readings_by_path
+        for path, own in zip(successor.paths, readings_of(self.model.kind, successor.paths), strict=True):
+            if path not in old_paths:
+                readings[path] = replace(readings[path], default=own.default)
+        return successor.with_readings(readings)
 
 
 @lru_cache(NAMES_CACHED)

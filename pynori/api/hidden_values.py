@@ -1,7 +1,7 @@
-"""Keeps a write without the class from hiding the value that a document has under a former name of a field.
+"""Keeps a write without the renamed class from hiding the value that a document has under a former name of a field.
 
 An increment of the missing `hits` would start at zero, and a class with `Formerly("visits")` would from then on ignore
-`visits`. So the catalog records the former names, and such a change of a dict is refused.
+`visits`. So the catalog records the former names, and such a change is refused, of a dict or through another class.
 """
 
 from __future__ import annotations
@@ -68,6 +68,18 @@ def _fields_of(kind: Any) -> list[FieldShape]:
         if (base := shapes.shape_of(kind)) is not None:
             return list({field.name: field for shape in base.family() for field in shape.fields}.values())
     return []
+
+
+def unknown_to(model: Model[Any], record: ClassRecord) -> tuple[FormerName, ...]:
+    """Return the recorded former names of which a class has only the old or only the new name."""
+    fields = _fields_by_path(model.kind) if record.former_names else {}
+    unknown = []
+    for former in record.former_names:
+        old_path = (*former.path[:-1], former.name)
+        reads_both = former.name in fields.get(former.path, ()) or former.path[-1] in fields.get(old_path, ())
+        if not reads_both and (old_path in fields) != (former.path in fields):
+            unknown.append(former)
+    return tuple(unknown)
 
 
 def written_among(former_names: Sequence[FormerName], fields: Container[str]) -> list[FormerName]:

@@ -593,14 +593,18 @@ class Session:
         check_amounts(collection.model, amounts)
         self._change(collection, id, partial(Tracked.increment, amounts=amounts))
 
+    def _knows_bare_id(self, ids: Sequence[str]) -> bool:
+        """Return whether the session has met a document under another id of a key than the first, usual one."""
+        other_keys = set(map(folded, ids)) - {folded(ids[0])}
+        return any(key in self._tracked or self._known.get(key) is not None for key in other_keys)
+
     def _change(self, collection: Documents[Any], key: Key, update: Update) -> None:
         """Apply an update to the session's object for a key, or defer it if the session has none."""
         self._warn_if_ended()
         ids = collection.ids_for(key)
         tracked_ids = [id for id in ids if folded(id) in self._tracked]
         if (value := self._object_among(collection, tracked_ids)) is not None:
-            possible_keys = {folded(id) for id in ids if self._known.get(folded(id), id) is not None}
-            if len(possible_keys) > 1 and not isinstance(key, str):
+            if not isinstance(key, str) and self._knows_bare_id(ids):
                 collection.existing_id(key, is_for_write=True)  # It refuses a key that names two documents.
             with self._undo_log.record(value):
                 update(self._required(value))

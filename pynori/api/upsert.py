@@ -5,7 +5,7 @@ The object is first written as a document of its own. If that is refused as a du
 which is the document that has the value. The owner is then read, and replaced only if it is still in that version,
 since another writer may change it meanwhile. After such a conflict, the upsert starts again.
 
-A rule may read more than its caller does, such as a former name that now means another field. An owner is replaced
+A rule may read more than its caller does, such as a former name or type of the field. An owner is replaced
 only if the caller reads the same value in it.
 """
 
@@ -153,7 +153,7 @@ class Upsert:
         if value_under(self._rule, stored.json) is not None:
             raise AlreadyExists(
                 f"upsert() would replace document '{stored.id}', which has the object's id and another value of "
-                f"{', '.join(self._fields)}. Clear the id to create a document, or use put() to replace this one."
+                f"{', '.join(self._fields)}. Give the object no id or a free one, or use put() to replace that."
             )
         return self._replace(id, {id: stored.change_vector}, {})
 
@@ -204,14 +204,14 @@ class Upsert:
         return live[0] if live else None
 
     def _require_own_reading(self, id: str, owner_json: bytes) -> None:
-        """Raise DuplicateValue if only a name that the caller does not read gives a document the value."""
+        """Raise DuplicateValue if a document has the value only by a name or a type that the caller lacks."""
         json = to_json(self._members)
         if have_one_value(self._rule, json, owner_json) and not have_one_value(self._own_rule, json, owner_json):
             name = self._rule.name
             error = DuplicateValue(
-                f"upsert() does not replace document '{id}', because only another name of {', '.join(self._fields)} "
-                f"gives it the same value under the rule '{name}'. Migrate the field or, if that name now has another "
-                f"meaning, remove the rule with db.delete_index('{name}') and declare it again.",
+                f"upsert() does not replace document '{id}', which has the same value under the rule '{name}' only by "
+                f"a conversion or another name of {', '.join(self._fields)}. Use the class or, if the rule is "
+                f"outdated, remove it with db.delete_index('{name}') and declare it again.",
                 id,
                 list(self._fields),
             )

@@ -168,7 +168,7 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
         )
 
     def as_read_with(self, readings: Sequence[FieldReading]) -> UniqueRule:
-        """Return this rule without the other paths that a caller with these readings does not know.
+        """Return this rule without the types and other paths that a caller with these readings does not know.
 
         Raises UnfitRule if the caller gives a field another type or default.
         """
@@ -177,7 +177,10 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
         narrowed = {}
         for path, reading in self.readings_by_path.items():
             known_paths = tuple(other for other in reading.other_paths if other in own[path].other_paths)
-            narrowed[path] = replace(reading, other_paths=known_paths)
+            is_converted = own[path].type is not FieldType.ANY or reading.type is FieldType.STRING
+            narrowed[path] = replace(
+                reading, type=reading.type if is_converted else FieldType.ANY, other_paths=known_paths
+            )
         return self.with_readings(narrowed)
 
     def _disagreement(self, path: Path, subject: str, stored: str, declared: str) -> UnfitRule:
@@ -189,12 +192,13 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
     def renamed(self, new_paths: Mapping[Path, Path]) -> UniqueRule:
         """Return this rule with a new path for each field, which reads the old ones too.
 
-        Everything else stays, so documents that are duplicates under this rule are so under the new one.
+        Everything else stays, except the default of a renamed field, which the class of its new name gives it.
         """
         readings = {}
         for path, reading in self.readings_by_path.items():
             other_paths = tuple(other for other in (path, *reading.other_paths) if other != new_paths[path])
-            readings[new_paths[path]] = replace(reading, other_paths=other_paths)
+            default = reading.default if new_paths[path] == path else ""
+            readings[new_paths[path]] = replace(reading, other_paths=other_paths, default=default)
         time_paths = frozenset(new_paths[path] for path in self.time_paths if path in new_paths)
         # No class has compared its objects with the values under the new paths.
         rule = replace(self, paths=tuple(sorted(readings)), time_paths=time_paths, is_interpreted=False)

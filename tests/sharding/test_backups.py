@@ -77,8 +77,8 @@ def restored(db, file, **fields):
     db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})
 
 
-def exported(db):
-    reply = db.send("GET", "/export")
+def exported(db, **query):
+    reply = db.send("GET", "/export", **query)
     assert reply.status == 200, reply.body
     return reply.body
 
@@ -324,7 +324,8 @@ def test_the_golden_chain_restores(plain, version):
     folder = GOLDEN / str(version)
     (file,) = folder.glob("*/*incremental-backup")
     with restored(plain, file) as copy:
-        assert hashlib.sha256(exported(copy)).hexdigest() == (folder / "export.sha256").read_text()
+        documents = exported(copy, **{"no-rules": "true"})  # The digest is older than an empty `@rules`.
+        assert hashlib.sha256(documents).hexdigest() == (folder / "export.sha256").read_text()
         check_content(copy)
 
 

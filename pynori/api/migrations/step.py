@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
+from uuid import UUID
 
 from pynori.api.document import METADATA, Document, body_of, has_assigned_expiry, own_metadata, set_ttl
-from pynori.api.keys import Key, are_same_ids, collision, has_prefix, id_of, ids_for, is_key_of, key_of, number_of
+from pynori.api.keys import are_same_ids, collision, has_prefix, id_of, ids_for, key_of, typed_key_of
 from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
@@ -222,14 +223,15 @@ def _refuse_lost_key(source: Copy, new_id: str, collection: str) -> None:
 
 
 def _move_key(document: Document, source: Copy, new_id: str, collection: str) -> None:
-    """Give the new key to an id field that has the old one, or the next put of its object would use that."""
-    for name in ID_FIELDS:
-        key = document.get(name)
-        if isinstance(key, Key) and is_key_of(id_prefix(source.collection), key, source.id):
-            prefix = id_prefix(collection)
-            if not is_key_of(prefix, key, new_id):
-                number = number_of(prefix, new_id) if isinstance(key, int) else None
-                document[name] = key_of(prefix, new_id) if number is None else number
+    """Give a new integer or UUID to an id field that has the old one. A string field is read with the id anyway."""
+    for key_type, stored_type in (int, int), (UUID, str):
+        old_key = typed_key_of(key_type, id_prefix(source.collection), source.id)
+        new_key = typed_key_of(key_type, id_prefix(collection), new_id)
+        if old_key is None or new_key is None:
+            continue
+        for name in ID_FIELDS:
+            if type(document.get(name)) is stored_type and document[name] == stored_type(old_key):
+                document[name] = stored_type(new_key)
 
 
 def _validate_collection(collection: object, id: str) -> str:

@@ -8,6 +8,7 @@ import pyarrow
 import pytest
 
 from pynori import Migration
+from pynori.api.documents import Documents
 from pynori.api.keys import OwnId, ids_for, key_of
 from pynori.documents.prefixes import twin_of
 from pynori.errors import CollectionMismatch, KeyCollision
@@ -56,7 +57,6 @@ def writers(db, users):
     ]
 
 
-@checks_twins
 def test_a_generated_number_skips_a_bare_id_that_is_newer_than_its_range(db):
     users = db.collection(User, unique=["name"])
     for number, write in enumerate(writers(db, users)):
@@ -65,18 +65,6 @@ def test_a_generated_number_skips_a_bare_id_that_is_newer_than_its_range(db):
         write(User(f"second {number}"))
     keys = [user.id for user in users]
     assert len(set(keys)) == len(keys) == 24
-
-
-@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
-def test_on_shards_a_number_that_meets_a_newer_bare_id_loses_nothing(db):
-    users = db.collection(User)
-    users.put(first := User("first"))
-    db.put(str(first.id + 1), {"name": "bare"}, collection="Users")
-    bare = users[first.id + 1]
-    users.put(User("second"))
-    with pytest.raises(KeyCollision, match="two documents"):
-        users.put(bare)
-    assert sorted(names(db).values()) == ["bare", "first", "second"]
 
 
 def test_a_generated_id_skips_a_bare_one(db):
@@ -235,10 +223,27 @@ def test_key_of_leaves_a_key_as_it_is(memory):
     assert notes.put({}, id=notes.key_of("ada")) == notes.id_of(notes.key_of("ada")) == "notes/ada"
 
 
-@pytest.mark.parametrize("kind", [User, Member])
-def test_a_move_gives_the_new_key_to_the_id_field(memory, kind):
-    users = memory.collection(kind, "Users")
-    key_type = int if kind is User else str
-    users.put(kind(name="ada", id=key_type(1)))
-    memory.migrate([Migration("shift", "Users", lambda user, step: step.move(user.id, "users/1001") and None)])
-    assert users[1001] == kind(name="ada", id=key_type(1001))
+@pytest.mark.parametrize(
+    ("key", "value", "new_key", "new_value"),
+    [
+        (1, 1, 1001, 1001),
+        (1, 1, "abc", 1),
+        (1, 5, 2, 5),
+        ("a", "users/a", "b", "users/a"),
+        (UUID(int=1), str(UUID(int=1)), UUID(int=2), str(UUID(int=2))),
+    ],
+)
+def test_a_move_gives_a_new_number_or_uuid_to_the_id_field(memory, key, value, new_key, new_value):
+    memory.put(f"users/{key}", {"id": value}, collection="Users")
+    memory.migrate([Migration("move", "Users", lambda user, step: step.move(user.id, f"users/{new_key}") and None)])
+    assert memory.get(f"users/{new_key}") == {"id": new_value}
+
+
+def test_a_session_updates_the_objects_of_a_query_without_a_read(memory, monkeypatch):
+    memory.collection(User).put_many([User(), User()])
+    with memory.session() as session:
+        users = list(session.where(User))
+        monkeypatch.setattr(Documents, "existing_id", None)
+        for user in users:
+            session.increment(User, user.id, visits=1)
+    assert [user.visits for user in memory.collection(User)] == [1, 1]

@@ -181,7 +181,7 @@ class LoggedIn:
 
 
 @pytest.mark.parametrize("by_migration", [False, True])
-def test_the_rule_of_a_renamed_field_keeps_all_defaults(db: pynori.Database, by_migration) -> None:
+def test_the_rule_of_a_renamed_field_keeps_its_defaults(db: pynori.Database, by_migration) -> None:
     dicts = db.collection("Users")
     dicts.put_many([{"name": "ada"}, {}])
     db.collection(Named, "Users", unique=[("tenant", "name")])
@@ -190,7 +190,7 @@ def test_the_rule_of_a_renamed_field_keeps_all_defaults(db: pynori.Database, by_
     else:
         db.collection(LoggedIn, "Users").put(LoggedIn("bob"))
     db.delete_index("Unique/Users/name/tenant")
-    for login in "ada", "guest":
+    for login in ["ada"] if by_migration else ["ada", "guest"]:
         with pytest.raises(DuplicateValue):
             dicts.put({"login": login, "tenant": "main"})
 
@@ -198,8 +198,63 @@ def test_the_rule_of_a_renamed_field_keeps_all_defaults(db: pynori.Database, by_
 def test_an_update_does_not_hide_a_constant_under_a_former_name(db: pynori.Database) -> None:
     id = db.collection(LoggedIn, "Users").put(LoggedIn("ada"))
     dicts = db.collection("Users")
+    dicts.put({"name": "old"}, id="0")  # An update by condition comes to it first.
     for update in lambda: dicts.update(id, name="bob"), lambda: dicts.where().update(name="bob"):
         with pytest.raises(InvalidArgument, match="hides a value"):
             update()
     assert dicts.update(id, login="bob") == {"login": "bob", "tenant": "main"}
     assert dicts.update(dicts.put({"name": "eve"}), name="eva") == {"name": "eva"}
+
+
+@pytest.mark.parametrize("unique", [[], ["login"]])
+def test_a_renamed_field_may_get_another_default(connect, unique) -> None:
+    @dataclass
+    class Anonymous:
+        login: Annotated[str, Formerly("name")] = "anon"
+
+    connect().collection(Named, "Users", unique=["name"])
+    for login in "ada", "bob":
+        connect().collection(Anonymous, "Users", unique=unique).put(Anonymous(login))
+    assert len(connect().collection("Users")) == 2
+
+
+def test_an_upsert_of_a_dict_spares_a_value_that_only_the_rule_converts(db: pynori.Database) -> None:
+    db.collection(Numbered, "Parts", unique=["sku"])
+    parts = db.collection("Parts")
+    id = parts.put({"sku": "1067"})
+    with pytest.raises(DuplicateValue, match="only by a conversion"):
+        parts.upsert({"sku": "01067"}, on="sku")
+    assert parts.upsert({"sku": "1067", "shop": "a"}, on="sku") == id
+
+
+@dataclass
+class Before:
+    visits: int = 0
+
+
+@dataclass
+class During:
+    hits: Annotated[int, Formerly("visits")] = 0
+
+
+@dataclass
+class After:
+    hits: int = 0
+
+
+@pytest.mark.parametrize(("kind", "name", "key"), [(Before, "visits", "new"), (After, "hits", "old")])
+def test_a_class_with_one_of_two_names_hides_no_value(db: pynori.Database, kind, name, key) -> None:
+    db.collection("Pages").put({"visits": 50}, id="old")
+    db.collection(During, "Pages").put(During(50), id="new")
+    pages = db.collection(kind, "Pages")
+    field = pages.fields[name]
+    for change in (
+        lambda: pages.increment(key, **{name: 1}),
+        lambda: pages.update(key, {field: field + 1}),
+        lambda: pages.update(key, lambda page: setattr(page, name, 1)),
+        lambda: pages.where(field == 0).update({field: field + 1}),
+    ):
+        with pytest.raises(InvalidArgument, match="hides a value"):
+            change()
+    assert list(db.collection(During, "Pages")) == [During(50)] * 2
+    assert pages.increment("old" if key == "new" else "new", **{name: 1}) == kind(51)
