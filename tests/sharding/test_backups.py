@@ -83,6 +83,11 @@ def exported(db, **query):
     return reply.body
 
 
+def digest_of_documents(db):
+    """The golden chains have no rules, and their digests are of exports without the empty member for those."""
+    return hashlib.sha256(exported(db, **{"no-rules": "true"})).hexdigest()
+
+
 def parts_of(file):
     """Return the kind of each part of a manifest, by shard."""
     folder = Folder(file.parent)
@@ -324,8 +329,7 @@ def test_the_golden_chain_restores(plain, version):
     folder = GOLDEN / str(version)
     (file,) = folder.glob("*/*incremental-backup")
     with restored(plain, file) as copy:
-        documents = exported(copy, **{"no-rules": "true"})  # The digest is older than an empty `@rules`.
-        assert hashlib.sha256(documents).hexdigest() == (folder / "export.sha256").read_text()
+        assert digest_of_documents(copy) == (folder / "export.sha256").read_text()
         check_content(copy)
 
 
@@ -336,7 +340,7 @@ def make_golden_chain(folder):
         back_up(db, folder)
         change(db)
         back_up(db, folder, Incremental=True)
-        (folder / "export.sha256").write_text(hashlib.sha256(exported(db)).hexdigest())
+        (folder / "export.sha256").write_text(digest_of_documents(db))
 
 
 if __name__ == "__main__":
