@@ -78,7 +78,7 @@ def declare(database: Connected, declaration: Declaration | FormerNames) -> None
         entry = _store_rule(database, declaration, entry)
         if is_new:  # A running program may already write a later name of its field.
             for successor in entry.classes.successors_of(declaration):
-                entry = _store_rule(database, successor, entry)
+                entry = _store_successor(database, successor, entry)
     elif entry.rules:  # An upsert of a dict learns from the record which of their other names still mean the field.
         with suppress(InvalidArgument):  # The first call through the class raises it.
             declaration.model.prepare()
@@ -90,11 +90,21 @@ def _follow_renames(database: Connected, collection: str, entry: CatalogEntry) -
     for names in database.declarations.copy():
         if isinstance(names, FormerNames) and folded(names.collection) == folded(collection):
             for successor in [successor for rule in entry.rules for successor in names.successors_of(rule)]:
-                if not entry.has(successor):
-                    entry = _store_rule(database, successor, entry)
+                if not entry.has(successor.with_defaults_of(entry.stored_form(successor))):
+                    entry = _store_successor(database, successor, entry)
     for rule in entry.rules:
         if rule.with_later_names(entry.rules) != rule:
             entry = _store_rule(database, rule, entry)
+
+
+def declare_successor(database: Connected, successor: UniqueRule) -> None:
+    """As `declare`, for the rule of a renamed field. A class may have given that field another default."""
+    entry = database.backend.catalog(successor.collection).entry(successor.collection)
+    declare(database, successor.with_defaults_of(entry.stored_form(successor)))
+
+
+def _store_successor(database: Connected, successor: UniqueRule, entry: CatalogEntry) -> CatalogEntry:
+    return _store_rule(database, successor.with_defaults_of(entry.stored_form(successor)), entry)
 
 
 def _store_rule(database: Connected, declared: UniqueRule, entry: CatalogEntry) -> CatalogEntry:

@@ -27,6 +27,7 @@ from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode, members_of, set_ttl
 from pynori.api.documents import Documents
 from pynori.api.former_names import FormerNames, has_former_names
+from pynori.api.hidden_values import affected_by
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
 from pynori.api.keys import Key, is_same_id
 from pynori.api.mapping import shapes
@@ -554,7 +555,9 @@ class Collection[T]:
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
-        if self.documents.may_be_unreadable(id) or self.documents.unknown_former_names(self.name):
+        names = [name for name, _, _ in steps]
+        former_names = self.documents.unknown_former_names(self.name)
+        if self.documents.may_be_unreadable(id) or (former_names and affected_by(former_names, names)):
             return self._increment_here(id, amounts)
         if (edited := edits.increment(self._database, self.name, self.model, id, numbers)) is not None:
             if edited.written is None:

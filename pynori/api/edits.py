@@ -21,7 +21,7 @@ from pynori.api.backend import Amounts, Edited
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of
-from pynori.api.hidden_values import written_among
+from pynori.api.hidden_values import affected_by, written_among
 from pynori.api.keys import Key, ids_for, other_id_of
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS
@@ -73,7 +73,7 @@ def may_hide(former_names: Sequence[FormerName], plan: Plan) -> bool:
     if not former_names:
         return False
     is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
-    return is_computed or bool(written_among(former_names, plan.set))
+    return bool((affected_by if is_computed else written_among)(former_names, plan.set))
 
 
 def send_by_key(database: Connected, collection: str, plan: Plan, key: Key) -> Edited | None:

@@ -46,14 +46,9 @@ class FormerNames:
             if tuple(new_paths.values()) == rule.paths or len(set(new_paths.values())) < len(new_paths):
                 continue
             other_paths = {reader.written: product(*reader.read_names) for reader in readers}
-            yield self._with_own_defaults(rule.renamed(new_paths).with_other_paths(other_paths), rule.paths)
-
-    def _with_own_defaults(self, successor: UniqueRule, old_paths: tuple[Path, ...]) -> UniqueRule:
-        readings = successor.readings_by_path
-        for path, own in zip(successor.paths, readings_of(self.model.kind, successor.paths), strict=True):
-            if path not in old_paths:
-                readings[path] = replace(readings[path], default=own.default)
-        return successor.with_readings(readings)
+            successor = rule.renamed(new_paths).with_other_paths(other_paths)
+            own = replace(successor, readings=readings_of(self.model.kind, successor.paths))
+            yield successor.with_defaults_of(own)
 
 
 @lru_cache(NAMES_CACHED)

@@ -87,6 +87,11 @@ def written_among(former_names: Sequence[FormerName], fields: Container[str]) ->
     return [former for former in former_names if len(former.path) == 1 and former.name in fields]
 
 
+def affected_by(former_names: Sequence[FormerName], fields: Container[str]) -> list[FormerName]:
+    """Return the former names under which, or beside which, a change of some top-level fields may write."""
+    return [former for former in former_names if former.path[0] in fields] + written_among(former_names, fields)
+
+
 def refuse_hiding(former_names: Sequence[FormerName], id: str, before: bytes, after: bytes) -> None:
     """Raise InvalidArgument if a change of a document gives it a field under both its current and a former name."""
     if not former_names:
@@ -97,7 +102,7 @@ def refuse_hiding(former_names: Sequence[FormerName], id: str, before: bytes, af
             old_path, new_path = ".".join((*former.path[:-1], former.name)), ".".join(former.path)
             raise InvalidArgument(
                 f"this change would give document '{id}' both '{new_path}' and its former name '{old_path}', which "
-                "hides a value. Change it through the class, or first migrate with "
+                "hides a value. Change it through a class with Formerly, or first migrate with "
                 f"Rename({old_path!r}, {new_path!r})."
             )
 

@@ -192,17 +192,24 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
     def renamed(self, new_paths: Mapping[Path, Path]) -> UniqueRule:
         """Return this rule with a new path for each field, which reads the old ones too.
 
-        Everything else stays, except the default of a renamed field, which the class of its new name gives it.
+        Everything else stays, so documents that are duplicates under this rule are so under the new one.
         """
         readings = {}
         for path, reading in self.readings_by_path.items():
             other_paths = tuple(other for other in (path, *reading.other_paths) if other != new_paths[path])
-            default = reading.default if new_paths[path] == path else ""
-            readings[new_paths[path]] = replace(reading, other_paths=other_paths, default=default)
+            readings[new_paths[path]] = replace(reading, other_paths=other_paths)
         time_paths = frozenset(new_paths[path] for path in self.time_paths if path in new_paths)
         # No class has compared its objects with the values under the new paths.
         rule = replace(self, paths=tuple(sorted(readings)), time_paths=time_paths, is_interpreted=False)
         return rule.with_readings(readings)
+
+    def with_defaults_of(self, other: UniqueRule | None) -> UniqueRule:
+        """Return this rule with the default of another form of it, for each field to which both give one."""
+        readings = self.readings_by_path
+        for path, reading in ({} if other is None else other.readings_by_path).items():
+            if reading.default and readings[path].default:
+                readings[path] = replace(readings[path], default=reading.default)
+        return self.with_readings(readings)
 
     def with_other_paths(self, other_paths: Mapping[Path, Iterable[Path]]) -> UniqueRule:
         """Return this rule with further paths for its fields, which count before those that it has."""

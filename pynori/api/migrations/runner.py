@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.api import edits
 from pynori.api.backend import Command, Transaction, pause_ms
-from pynori.api.catalog import declare
+from pynori.api.catalog import declare_successor
 from pynori.api.connected import Connected
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -162,7 +162,7 @@ class Runner:
     def _copy_unique_rules(self, rename: Rename) -> None:
         """Keep a unique field unique under its new name. The old rule stays, for programs that use the old name."""
         for rule in renamed_rules(self._database.unique_rules(self._migration.collection), rename):
-            declare(self._database, rule)
+            declare_successor(self._database, rule)
 
     @cached_property
     def _lapse_check(self) -> LapseCheck:

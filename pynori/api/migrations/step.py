@@ -149,6 +149,8 @@ class MigrationStep:
             _refuse_lost_key(source, target.id, collection)
         if folded(collection) != folded(source.collection):
             self._refuse_shared_key(target.id, collection)
+        if target is source or not has_extensions:
+            _move_key(document, source, target.id, collection)
         if target is source:
             if stored is not None:
                 earlier = [name for name in document.metadata.get(FORMER_COLLECTIONS, ()) if name != stored.collection]
@@ -160,7 +162,6 @@ class MigrationStep:
             )
         else:
             self.delete(id)
-        _move_key(document, source, target.id, collection)
         _place(document, target, collection)
         return target.id
 
@@ -223,15 +224,24 @@ def _refuse_lost_key(source: Copy, new_id: str, collection: str) -> None:
 
 
 def _move_key(document: Document, source: Copy, new_id: str, collection: str) -> None:
-    """Give a new integer or UUID to an id field that has the old one. A string field is read with the id anyway."""
+    """Give a new integer or UUID to an id field that has the old one. A string field is read with the id anyway.
+
+    Raises InvalidArgument if the field is an integer and the new key is not.
+    """
     for key_type, stored_type in (int, int), (UUID, str):
         old_key = typed_key_of(key_type, id_prefix(source.collection), source.id)
         new_key = typed_key_of(key_type, id_prefix(collection), new_id)
-        if old_key is None or new_key is None:
-            continue
         for name in ID_FIELDS:
-            if type(document.get(name)) is stored_type and document[name] == stored_type(old_key):
+            value = document.get(name)
+            if old_key is None or type(value) is not stored_type or folded(str(value)) != str(old_key):
+                continue
+            if new_key is not None:
                 document[name] = stored_type(new_key)
+            elif key_type is int and new_id != source.id:
+                raise InvalidArgument(
+                    f"the property '{name}' of '{source.id}' has its key, so a put of its object would not find "
+                    f"'{new_id}'. Remove or rename the property before the move."
+                )
 
 
 def _validate_collection(collection: object, id: str) -> str:

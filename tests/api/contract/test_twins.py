@@ -11,7 +11,7 @@ from pynori import Migration
 from pynori.api.documents import Documents
 from pynori.api.keys import OwnId, ids_for, key_of
 from pynori.documents.prefixes import twin_of
-from pynori.errors import CollectionMismatch, KeyCollision
+from pynori.errors import CollectionMismatch, InvalidArgument, KeyCollision
 
 # On shards, the put of a whole id involves only its own shard.
 checks_twins = pytest.mark.parametrize("connect", ["memory", "folder", "joined", "server", "cluster"], indirect=True)
@@ -227,7 +227,7 @@ def test_key_of_leaves_a_key_as_it_is(memory):
     ("key", "value", "new_key", "new_value"),
     [
         (1, 1, 1001, 1001),
-        (1, 1, "abc", 1),
+        (str(UUID(int=10)).upper(), str(UUID(int=10)).upper(), UUID(int=2), str(UUID(int=2))),
         (1, 5, 2, 5),
         ("a", "users/a", "b", "users/a"),
         (UUID(int=1), str(UUID(int=1)), UUID(int=2), str(UUID(int=2))),
@@ -237,6 +237,13 @@ def test_a_move_gives_a_new_number_or_uuid_to_the_id_field(memory, key, value, n
     memory.put(f"users/{key}", {"id": value}, collection="Users")
     memory.migrate([Migration("move", "Users", lambda user, step: step.move(user.id, f"users/{new_key}") and None)])
     assert memory.get(f"users/{new_key}") == {"id": new_value}
+
+
+def test_a_move_does_not_leave_an_integer_that_names_another_document(memory):
+    memory.put("users/1", {"id": 1}, collection="Users")
+    with pytest.raises(InvalidArgument, match="Remove or rename the property"):
+        memory.migrate([Migration("move", "Users", lambda user, step: step.move(user.id, "users/ada") and None)])
+    assert [user.id for user in memory.collection("Users")] == ["users/1"]
 
 
 def test_a_session_updates_the_objects_of_a_query_without_a_read(memory, monkeypatch):

@@ -190,7 +190,7 @@ def test_the_rule_of_a_renamed_field_keeps_its_defaults(db: pynori.Database, by_
     else:
         db.collection(LoggedIn, "Users").put(LoggedIn("bob"))
     db.delete_index("Unique/Users/name/tenant")
-    for login in ["ada"] if by_migration else ["ada", "guest"]:
+    for login in "ada", "guest":
         with pytest.raises(DuplicateValue):
             dicts.put({"login": login, "tenant": "main"})
 
@@ -215,7 +215,16 @@ def test_a_renamed_field_may_get_another_default(connect, unique) -> None:
     connect().collection(Named, "Users", unique=["name"])
     for login in "ada", "bob":
         connect().collection(Anonymous, "Users", unique=unique).put(Anonymous(login))
-    assert len(connect().collection("Users")) == 2
+    connect().migrate([Migration("login", "Users", Rename("name", "login"))])
+    connect().collection(Anonymous, "Users", unique=unique).put(Anonymous())
+    assert len(connect().collection("Users")) == 3
+
+
+def test_a_rule_without_a_default_gets_none_by_a_rename(db: pynori.Database) -> None:
+    dicts = db.collection("Users", unique=["name"])
+    dicts.put_many([{}, {}])
+    db.collection(LoggedIn, "Users").put(LoggedIn("ada"))
+    assert len(dicts) == 3
 
 
 def test_an_upsert_of_a_dict_spares_a_value_that_only_the_rule_converts(db: pynori.Database) -> None:
