@@ -84,12 +84,12 @@ static class Queries
 
     public static void WrongQueries(IDocumentStore store)
     {
-        using var session = store.OpenShop(new Products_Search());
+        using var session = store.OpenShop(new Products_Names());
         Throws<RavenException>(Raw("from Products where"));
         Throws<InvalidQueryException>(Raw("from Products where Name = $missing"));
         Throws<InvalidQueryException>(Raw("from Products p select { Name: + }"));
         Throws<IndexDoesNotExistException>(Raw("from index Missing"));
-        var error = Throws<RavenException>(Raw("from index 'Products/Search' where Missing = 1"));
+        var error = Throws<RavenException>(Raw("from index 'Products/Names' where Missing = 1"));
         Equal(true, error.InnerException is ArgumentException);
         Throws<DatabaseDoesNotExistException>(() => store.OpenSession("missing").Load<Product>("products/1"));
 
