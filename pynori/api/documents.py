@@ -30,7 +30,7 @@ from pynori.api.document import (
     stored_members,
 )
 from pynori.api.edit_types import NeedsClient
-from pynori.api.hidden_values import refuse_hiding, written_among
+from pynori.api.hidden_values import affected_by, refuse_hiding, written_among
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
@@ -424,7 +424,7 @@ class Documents[T]:
             plan = self.update_plan(assignments, fields)
         except NeedsClient:
             return None
-        if edits.may_hide(self.unknown_former_names(self.name), plan):
+        if self.may_hide(plan):
             return None
         plan.rewrites = True
         return edits.send_by_key(self.database, self.name, plan, key)
@@ -502,6 +502,14 @@ class Documents[T]:
             return self.database.classes.former_names(collection)
         self.model.prepare(writes=True)
         return self.model.unknown_former_names
+
+    def may_hide(self, plan: Plan) -> bool:
+        """Return whether an edit has to be left to `changed`, because it may hide a value under a former name."""
+        is_computed = edits.is_computed(plan)
+        if not plan.set or (self.name and not is_computed and not self.model.shapes):  # The database declines these.
+            return False
+        former_names = self.unknown_former_names(self.name)
+        return bool(former_names and (affected_by if is_computed else written_among)(former_names, plan.set))
 
     def former_names_among(self, fields: Iterable[str], collection: str) -> list[FormerName]:
         """Return those of `unknown_former_names` that new values for some attributes would write."""

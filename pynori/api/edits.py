@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import decimal
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from datetime import UTC
 from decimal import Decimal
 from enum import Enum
@@ -21,7 +21,6 @@ from pynori.api.backend import Amounts, Edited
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of
-from pynori.api.hidden_values import affected_by, written_among
 from pynori.api.keys import Key, ids_for, other_id_of
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS
@@ -29,7 +28,6 @@ from pynori.api.mapping.shapes import FieldShape
 from pynori.api.models import Model
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
-from pynori.documents.classes import FormerName
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
 from pynori.documents.numbers import id_prefix
 from pynori.errors import PynoriError
@@ -68,12 +66,9 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
 
 
-def may_hide(former_names: Sequence[FormerName], plan: Plan) -> bool:
-    """Return whether an edit may hide a value under one of these names, which only the client can check."""
-    if not former_names:
-        return False
-    is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
-    return bool((affected_by if is_computed else written_among)(former_names, plan.set))
+def is_computed(plan: Plan) -> bool:
+    """Return whether an edit assigns anything but constants to top-level fields."""
+    return any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
 
 
 def send_by_key(database: Connected, collection: str, plan: Plan, key: Key) -> Edited | None:

@@ -89,6 +89,11 @@ def reading_at(kind: Any, names: Path) -> FieldReading:
         reading = describe_field(root, path).reading if names_of(path) == names else FieldReading()
     except InvalidArgument, UnknownField:
         return FieldReading()
+    # In a document of a relative, such a name has the value of another field.
+    bases = filter(None, map(shapes.shape_of, shapes.options_of(kind)))
+    other_fields = {name for base in bases for shape in base.family() for name in shape.by_name} - {names[0]}
+    own_paths = tuple(other for other in reading.other_paths if other[0] not in other_fields)
+    reading = replace(reading, other_paths=own_paths)
     return replace(reading, default="") if _overrides_default(kind, path.steps[0].attribute) else reading
 
 

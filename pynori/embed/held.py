@@ -45,6 +45,7 @@ from pynori.api.records import Response, Stored
 from pynori.api.snapshot import Scan, sizes
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogChange
+from pynori.documents.editing import writes_former_name
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -518,6 +519,8 @@ class Held(Backend):
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
         """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
         self.expiry.settle()
+        if writes_former_name(self._present_catalog(), edit):
+            return None
         editor = EmbeddedEditor(execute or self.execute_in_turn, self._database_for_finds)
         return editor.run_now(edit)
 
@@ -639,8 +642,11 @@ class Held(Backend):
 
     def catalog(self, collection: str = "") -> Catalog:
         self._check_open()
+        return self._present_catalog().only(collection)
+
+    def _present_catalog(self) -> Catalog:
         parts = self._parts
-        return (self._record_at_open.catalog if parts is None else parts.catalog).only(collection)
+        return self._record_at_open.catalog if parts is None else parts.catalog
 
     def change_catalog(self, change: CatalogChange) -> None:
         if change.is_only_of_classes:  # The first put of a class does not start the parts.

@@ -90,6 +90,6 @@ class ConditionalEdit:
     def _send(self, limit: int, **candidates: Any) -> Edited | None:
         self._plan.limit = limit
         documents = self._documents
-        if self._plan.set and edits.may_hide(documents.unknown_former_names(documents.name), self._plan):
+        if documents.may_hide(self._plan):
             return None
         return edits.send(documents.database, documents.name, self._plan, **candidates)

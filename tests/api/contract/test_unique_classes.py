@@ -267,3 +267,23 @@ def test_a_class_with_one_of_two_names_hides_no_value(db: pynori.Database, kind,
             change()
     assert list(db.collection(During, "Pages")) == [During(50)] * 2
     assert pages.increment("old" if key == "new" else "new", **{name: 1}) == kind(51)
+
+
+def test_an_upsert_spares_a_sibling_whose_own_field_has_the_former_name(db: pynori.Database) -> None:
+    @dataclass
+    class Actor:
+        name: str
+
+    @dataclass
+    class Developer(Actor):
+        key: str
+
+    @dataclass
+    class Bot(Actor):
+        token: Annotated[str, Formerly("key")]
+
+    actors = db.collection(Actor, unique=["token"], subclasses=[Developer, Bot])
+    actors.put(Developer("ada", "k1"))
+    with pytest.raises(DuplicateValue):
+        actors.upsert(Bot("bot", "k1"), on="token")
+    assert list(actors) == [Developer("ada", "k1")]
