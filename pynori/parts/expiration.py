@@ -80,10 +80,12 @@ class TimeRules(Part):
         self._tasks.assign(self, [*self._sweeps, *ttl_sweeps])
 
     def _look_for_ttl(self) -> None:
-        with suppress(EngineError):  # The database has failed or is closing, which others report.
+        try:
             if not self._has_seen_ttl and self._database.expiry.has_ttl():
                 self._has_seen_ttl = True
                 self._assign()
+        except EngineError:  # The database has failed or is closing, which others report.
+            return
 
     def is_due(self) -> bool:
         """Return whether a call has to await `settle`."""

@@ -88,19 +88,13 @@ class Orchestrator:
         """Let one shard respond to the request. The usual case, in which its preferred instance does, needs no task."""
         return _forward(self.request, self.map, shard, self._is_repeated)
 
-    def watch(self, shard: Shard, instance: Instance, reply: Reply) -> Reply:
-        """Return a reply that fails over if the unfinished one of an instance fails."""
-        if type(reply) is Deferred:
-            reply.recover = partial(self._recover, shard, instance, reply.recover)
-        return self._watched(shard, instance, reply) if isinstance(reply, CoroutineType) else reply
-
-    async def _recover(self, shard: Shard, instance: Instance, recover: Recover | None, error: BaseException) -> Answer:
+    async def recover(self, shard: Shard, instance: Instance, recover: Recover | None, error: BaseException) -> Answer:
         """Handle the error of a deferred response: as its handler would, and then by a failover."""
         if recover is None:
             return await self.fail_over(shard, instance, error)
-        return await self._watched(shard, instance, recover(error))
+        return await self.watched(shard, instance, recover(error))
 
-    async def _watched(self, shard: Shard, instance: Instance, reply: Coroutine[Any, Any, Answer]) -> Answer:
+    async def watched(self, shard: Shard, instance: Instance, reply: Coroutine[Any, Any, Answer]) -> Answer:
         try:
             return await reply
         except Unavailable as error:
@@ -204,7 +198,15 @@ def _forward(request: Request, shard_map: ShardMap, shard: Shard, is_repeated: b
         return Orchestrator(request, shard_map, is_repeated).fail_over(shard, Instance.of(shard, node), error)
     if type(reply) is Response:
         return reply
-    return Orchestrator(request, shard_map, is_repeated).watch(shard, Instance.of(shard, node), reply)
+    if type(reply) is Deferred:  # Nearly all of them succeed.
+        recover = reply.recover
+        reply.recover = lambda error: Orchestrator(request, shard_map, is_repeated).recover(
+            shard, Instance.of(shard, node), recover, error
+        )
+        return reply
+    if isinstance(reply, CoroutineType):
+        return Orchestrator(request, shard_map, is_repeated).watched(shard, Instance.of(shard, node), reply)
+    return reply
 
 
 ShardedHandler = Callable[[Orchestrator], Reply]

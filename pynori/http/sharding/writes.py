@@ -18,7 +18,7 @@ from pynori_core.documents import id_bucket
 from pynori_core.http import id_in_batch, id_in_query
 
 from pynori.cluster.model import topology
-from pynori.cluster.model.sharding import Shard
+from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
 from pynori.documents.wire import QUERY_KEY, UNKNOWN
@@ -78,6 +78,12 @@ def first_id(request: Request) -> str:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             return str(msgspec.json.decode(match[1]))
     return ""
+
+
+def _shard_of_batch(request: Request, shard_map: ShardMap) -> Shard | None:
+    """Return the shard that coordinates a plain batch whose first id is whole. `batch` serves the others."""
+    id = id_in_batch(request) if request.stream is None else None
+    return shard_map.shard_of(id) if id and id[-1] not in "/|" else None
 
 
 def batch(orchestrator: Orchestrator) -> Reply:
@@ -264,7 +270,7 @@ RULES: Rules = {
     "DELETE /attachments": by_id("id"),
     "PUT /attachments": by_id("id"),
     "DELETE /attachments/bulk": _TO_FIRST_DOCUMENT,
-    "POST /bulk_docs": Rule(batch, "any shard", forwarded_id=id_in_batch),
+    "POST /bulk_docs": Rule(batch, "any shard", forwarded_id=id_in_batch, sole_shard=_shard_of_batch),
     "POST /bulk_docs/edit": refused("takes no edits, because no writer sees all its documents"),
     "POST /bulk_docs/stage": refused("stages a batch only in a request to one of its shards"),
     "POST /bulk_docs/upsert": refused("takes no upserts, because no writer sees all its documents"),
