@@ -19,7 +19,7 @@ from pynori import limits
 from pynori.api.backend import Backend
 from pynori.api.base_classes import OWN, base_class_of, find_unmarked, is_among, refuse_namesake
 from pynori.api.collection_model import CollectionModel, Use
-from pynori.api.hidden_values import with_former_names
+from pynori.api.hidden_values import UnreadName, find_unread_names, with_former_names
 from pynori.api.homes import Homes
 from pynori.api.inline import require_thread
 from pynori.api.mapping.history import has_declared_mark, marks_of
@@ -30,12 +30,16 @@ from pynori.api.models import ClassModel, Model, model_of
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.rule_readings import rule_as_read
 from pynori.documents.catalog import CatalogChange
-from pynori.documents.classes import ClassRecord, FormerName, distinct
-from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
+from pynori.documents.classes import ClassRecord, FieldRename, distinct
+from pynori.errors import DatabaseClosed, InvalidArgument, MissedRename, OperationCanceled, PynoriError
 from pynori.runtime.threadsafe.cache import LruCache
 
-# `has_mark` of `stored_marks.py`, which is built on this module.
-type MarkSearch = Callable[[Any, str, tuple[str, ...] | None], bool]
+
+class Searches(Protocol):
+    """The module `stored_forms.py`, which is built on this one."""
+
+    def has_mark(self, database: Any, collection: str, marks: tuple[str, ...] | None) -> bool: ...
+    def find_unread(self, database: Any, collection: str, unread: UnreadName) -> str | None: ...
 
 
 class Handle(Protocol):
@@ -47,11 +51,10 @@ class Handle(Protocol):
 class Classes:
     """The classes that one handle uses. It does not keep the database open."""
 
-    def __init__(self, database: Handle, has_mark: MarkSearch) -> None:
+    def __init__(self, database: Handle, searches: Searches) -> None:
         self._connected = weakref.ref(database)
-        self._has_mark = has_mark
+        self._searches = searches
         self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
-        self._former_names: LruCache[str, tuple[FormerName, ...]] = LruCache(NAMES_CACHED)  # by the folded collection
         self.homes = Homes(self._has_documents)
 
     @property
@@ -79,7 +82,6 @@ class Classes:
             for other in self._models_of(collection):  # It may be a new relative of theirs.
                 other.reset(other.declared_base)
             self._models.put((folded(collection), model), placed)
-            self._former_names.clear()
         placed.declare(is_named=bool(name), subclasses=declared)
         if base is not None and base is not placed.declared_base:
             for other in self._models_of(collection):
@@ -94,7 +96,6 @@ class Classes:
 
     def forget(self, *collections: str) -> None:
         """Have the next calls ask the catalog again, since the records of these collections may have moved."""
-        self._former_names.clear()
         for model in (model for collection in collections for model in self._models_of(collection)):
             model.reset(model.declared_base)
 
@@ -105,6 +106,8 @@ class Classes:
         """Record what a use of a class declares, and return the record that holds for this program.
 
         Raises UnfitRule for a write of a class that gives a unique field another type or default than its rule has.
+        Raises InvalidArgument for a class that would miss the values of a renamed field, and for a write that an
+        index, a task or the like would miss.
         """
         require_thread()
         entry = self._database.backend.catalog(model.name).entry(model.name)
@@ -114,16 +117,27 @@ class Classes:
         record = entry.classes
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
-        record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
+        if not model.is_migrating:
+            self._refuse_unread_names(model, record)
+        record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored), use > Use.READ)
         for other in self._models_of(model.name):
             record = _with_marks(record, other.companions)
         return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
+
+    def _refuse_unread_names(self, model: CollectionModel[Any], record: ClassRecord) -> None:
+        if not record.former_names:
+            return
+        unmarked = find_unmarked(model, model.name, record, is_declared=model.declared_base is not None)
+        for unread in find_unread_names(model, record, unmarked.is_readable):
+            if (id := self._searches.find_unread(self._database, model.name, unread)) is not None:
+                raise unread.refusal(id)
 
     def _wanted(self, model: CollectionModel[Any], use: Use, record: ClassRecord) -> ClassRecord:
         if model.declared_base is not None:
             self._refuse_other_base(model.name, model.declared_base, record)
             record = _with_declared_base(record, model.declared_base)
-        record = with_former_names(record, model, drops_others=use is Use.STORE)
+        if not model.is_migrating:
+            record = with_former_names(record, model, drops_others=use is Use.STORE)
         if use is not Use.STORE:
             return record
         if len(model.shapes) > 1 or find_unmarked(model, model.name, record, is_declared=False) != OWN:
@@ -141,7 +155,7 @@ class Classes:
             return
         ancestors = {mark for shape in ancestors_of(model.shapes) for mark in (shape.of.__name__, *marks_of(shape.of))}
         relabelled = set(record.base_names) & (model.own_names() | model.relatives()) - ancestors
-        if relabelled and self._has_mark(self._database, collection, None):
+        if relabelled and self._searches.has_mark(self._database, collection, None):
             name = min(relabelled)
             raise InvalidArgument(
                 f"the documents without a mark in '{collection}' are objects of {name}, so base cannot be "
@@ -155,12 +169,13 @@ class Classes:
         record = self._look_up(model.name)
         if is_among(shape, (*record.marks, *record.base_names)):
             return
-        if not self._is_declared(model, shape) and not self._has_mark(self._database, model.name, marks_of(kind)):
+        is_declared = self._is_declared(model, shape)
+        if not is_declared and not self._searches.has_mark(self._database, model.name, marks_of(kind)):
             raise InvalidArgument(
                 f"'{model.name}' does not have the subclass {kind.__name__}, whose further fields would be stored too. "
                 f"Convert the object or, to keep them, pass subclasses=[{kind.__name__}] to db.collection()."
             )
-        self._update(model.name, record, lambda stored: _with_marks(stored, [kind]))
+        self._update(model.name, record, lambda stored: _with_marks(stored, [kind]), is_for_write=True)
 
     def _is_declared(self, model: CollectionModel[Any], subclass: Shape) -> bool:
         """A subclass needs no declaration if it has no further field, or if it implements an abstract class."""
@@ -174,41 +189,39 @@ class Classes:
         opened = self._models_of(model.name)
         return any(subclass.of in (*other.subclasses, *(shape.of for shape in other.shapes)) for other in opened)
 
-    def former_names(self, collection: str) -> tuple[FormerName, ...]:
-        """Return those that were recorded when this handle first asked, and those of its own classes.
-
-        The name "" stands for all collections.
-        """
-        if (names := self._former_names.get(folded(collection))) is None:
-            entries = self._database.backend.catalog(collection).collections.values()
-            record = ClassRecord(
-                former_names=distinct(name for entry in entries for name in entry.classes.former_names)
-            )
-            for model in self._models_of(collection):
-                record = with_former_names(record, model, drops_others=False)
-            names = record.former_names
-            self._former_names.put(folded(collection), names)
-        return names
+    def end_former_names(self, collection: str, rename: FieldRename) -> None:
+        """Forget the former names that a migration has renamed, unless a program has written the old one again."""
+        record = self._look_up(collection)
+        if record.after_rename(rename) == record:
+            return
+        if self._searches.find_unread(self._database, collection, UnreadName(rename.new, rename.old[-1])) is None:
+            self._update(collection, record, lambda stored: stored.after_rename(rename), is_for_write=True)
 
     def _look_up(self, collection: str) -> ClassRecord:
         return self._database.backend.catalog(collection).entry(collection).classes
 
     def _update(
-        self, collection: str, record: ClassRecord, change: Callable[[ClassRecord], ClassRecord]
+        self, collection: str, record: ClassRecord, change: Callable[[ClassRecord], ClassRecord], is_for_write: bool
     ) -> ClassRecord:
-        """Change the record if that is possible, and return it as it is stored."""
+        """Change the record if that is possible, and return it as it is stored.
+
+        If the database refuses a new former name, reads go on. A write would move a value, and raises InvalidArgument.
+        """
         for _ in range(limits.UPDATE_TRIES_MAX):  # Another program may change it first.
             if (wanted := change(record)) == record:
                 break
+            new_names = (former for former in wanted.former_names if former not in record.former_names)
+            renames = tuple(FieldRename(former.path_before, former.path) for former in new_names)
             try:
                 self._database.backend.change_catalog(
-                    CatalogChange(collection, classes=wanted, replaced_classes=record)
+                    CatalogChange(collection, classes=wanted, replaced_classes=record, renames=renames)
                 )
             except OperationCanceled:
                 raise
-            except PynoriError:  # as for a reader, in the folder of a stopped server, or without a majority
+            except PynoriError as error:  # as for a reader, in the folder of a stopped server, or without a majority
+                if is_for_write and isinstance(error, MissedRename):
+                    raise
                 break
-            self._former_names.clear()
             if (stored := self._look_up(collection)) == record:  # The node that was asked has not applied it yet.
                 return record
             record = stored

@@ -27,7 +27,6 @@ from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode, members_of, set_ttl
 from pynori.api.documents import Documents
 from pynori.api.former_names import FormerNames, has_former_names
-from pynori.api.hidden_values import affected_by
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
 from pynori.api.keys import Key, is_same_id
 from pynori.api.mapping import shapes
@@ -39,7 +38,6 @@ from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.unique import Duplicates, RuleFields, Unique, bare_rule_of, duplicates_under, rule_of, rules_on
-from pynori.api.values import to_json
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
@@ -555,9 +553,8 @@ class Collection[T]:
         self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare(self.name)
         numbers: Any = [(name, amount.real, default or 0) for name, amount, default in steps]
-        names = [name for name, _, _ in steps]
-        former_names = self.documents.unknown_former_names(self.name)
-        if self.documents.may_be_unreadable(id) or (former_names and affected_by(former_names, names)):
+        self.model.prepare(writes=True)
+        if self.documents.may_be_unreadable(id):
             return self._increment_here(id, amounts)
         if (edited := edits.increment(self._database, self.name, self.model, id, numbers)) is not None:
             if edited.written is None:
@@ -602,8 +599,6 @@ class Collection[T]:
             if not self.model.shapes:
                 value = decode_exactly(stored.json)
             sums = add_amounts(value, amounts)
-            present = {self.model.field(name).name: 0 for name in sums}  # Only their names matter.
-            self.documents.refuse_hiding(stored.id, self.name, stored.json, to_json(members_of(stored.json) | present))
             return self.update(stored.id, sums, expected_change_vector=stored.change_vector)
 
         return self._database.backend.retried(self.id_of(id), attempt)

@@ -14,7 +14,6 @@ import msgspec
 
 from pynori.api.base_classes import OWN, UNKNOWN, Standing, Unmarked, find_standing, is_among, note_recorded_union
 from pynori.api.document import Members, decode, members_of
-from pynori.api.hidden_values import unknown_to
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS, mark_to_store
 from pynori.api.mapping.relatives import ancestors_of, viewed_by
@@ -51,6 +50,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         Locked.__init__(self)  # The lock guards changes, and is not held during a request.
         self.name = name
         self.is_named = False
+        self.is_migrating = False  # The documents may have names that the class does not read.
         self._plain = plain
         self._recorder = recorder
         self._admitted = frozenset(self._classes)  # the classes whose objects it may store
@@ -66,6 +66,14 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             self.is_named |= is_named
             self.subclasses = distinct((*self.subclasses, *subclasses))
+
+    def for_migration(self) -> CollectionModel[T]:
+        """Return a copy that checks the results of a migration."""
+        copy = CollectionModel(self._plain, self.name, self._recorder)
+        copy.declare(self.is_named, self.subclasses)
+        copy.reset(self.declared_base)
+        copy.is_migrating = True
+        return copy
 
     def takes(self, value: object) -> bool:
         return isinstance(value, self._classes)
@@ -97,7 +105,6 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             if use >= self._use:
                 self._standing = standing
-                self.unknown_former_names = unknown_to(self._plain, record)
                 self._has_relatives = len(self.shapes) == 1 and (standing.is_exclusive or bool(self.relatives()))
                 self._use = use
                 self._reads_whole = (

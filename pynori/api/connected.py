@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pynori.api.backend import Backend, Command, Transaction
-from pynori.api.classes import Classes, MarkSearch
+from pynori.api.classes import Classes, Searches
 from pynori.api.former_names import FormerNames
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
@@ -125,7 +125,7 @@ class Connected(Locked):
         backend: Backend,
         options: Options,
         store_declaration: Callable[[Connected, Declared], None],
-        has_mark: MarkSearch,
+        searches: Searches,
     ) -> None:
         super().__init__()  # The lock guards the changes of the attributes from `declarations` to `_broken_rules`.
         self.options = options
@@ -140,7 +140,7 @@ class Connected(Locked):
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
-        self.classes = Classes(self, has_mark)
+        self.classes = Classes(self, searches)
         self.change_scans = ChangeScans()
         self.closers = ExitStack()
         # The connections of subscription workers, which are closed with the database.

@@ -15,6 +15,7 @@ from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from pynori.api import stored_forms
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.catalog import Declarations, declare, list_declarations, remove_declaration
@@ -30,7 +31,6 @@ from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan, Snapshot
-from pynori.api.stored_marks import has_mark
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
@@ -82,7 +82,7 @@ class Database(Closing):
     read: Callable[[str], Stored | None]
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        self._use(Connected(backend, options, declare, has_mark))
+        self._use(Connected(backend, options, declare, stored_forms))
 
     def _use(self, connected: Connected) -> None:
         trace_if_wanted()

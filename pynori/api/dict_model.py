@@ -28,7 +28,6 @@ from pynori.api.object_text import object_text
 from pynori.api.records import ReceivedDocument
 from pynori.api.untyped import encode_all_untyped
 from pynori.api.values import to_json
-from pynori.documents.classes import FormerName
 from pynori.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -41,7 +40,6 @@ class Model[T]:
     """
 
     kind: Any = Any
-    unknown_former_names: tuple[FormerName, ...] = ()  # that its collection records, once a class has been prepared
     shapes: tuple[Shape, ...] = ()  # of the class, or of the members of a union
     collection: str | None = None  # where its objects go unless the caller says otherwise
     declared_base: type | None = None  # the argument `base` of `Database.collection`

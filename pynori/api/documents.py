@@ -30,7 +30,6 @@ from pynori.api.document import (
     stored_members,
 )
 from pynori.api.edit_types import NeedsClient
-from pynori.api.hidden_values import affected_by, refuse_hiding, written_among
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
@@ -42,7 +41,6 @@ from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
-from pynori.documents.classes import FormerName
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
 from pynori.documents.prefixes import twin_of
@@ -418,13 +416,12 @@ class Documents[T]:
 
     def edit(self, key: Key, assignments: Assignments | None, fields: Mapping[str, Any]) -> Edited | None:
         """Have the writer apply a result of `divided`. Return None if that is left to the client."""
+        self.model.prepare(writes=True)
         if not edits.are_possible(self.database) or self.may_be_unreadable(key):
             return None
         try:
             plan = self.update_plan(assignments, fields)
         except NeedsClient:
-            return None
-        if self.may_hide(plan):
             return None
         plan.rewrites = True
         return edits.send_by_key(self.database, self.name, plan, key)
@@ -465,9 +462,9 @@ class Documents[T]:
         Everything else stays as it is stored. `model` replaces the collection's own.
         """
         model = model or self.model
+        model.prepare(writes=True)
         if model is self.model:
             self.require_readable_key(stored)
-        original_json = stored.json
         members, metadata = stored_members(stored.json)
         if fields:
             members = model.with_fields(members, fields, stored.id, keeps_items=True)
@@ -489,37 +486,7 @@ class Documents[T]:
                 metadata = merged_members(metadata, metadata_before, members_of(to_json(after)))
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
-        body = body_of(members | {METADATA: metadata}, stored.collection)
-        if change is not None or assignments is not None:
-            self.refuse_hiding(stored.id, stored.collection, original_json, body)
-        elif fields:  # A constant may replace what a former name has, but must not be hidden under one.
-            refuse_hiding(self.former_names_among(fields, stored.collection), stored.id, original_json, body)
-        return body
-
-    def unknown_former_names(self, collection: str) -> Sequence[FormerName]:
-        """Return the former names in a collection that the model does not read together with their fields."""
-        if not self.model.shapes:
-            return self.database.classes.former_names(collection)
-        self.model.prepare(writes=True)
-        return self.model.unknown_former_names
-
-    def may_hide(self, plan: Plan) -> bool:
-        """Return whether an edit has to be left to `changed`, because it may hide a value under a former name."""
-        is_computed = edits.is_computed(plan)
-        if not plan.set or (self.name and not is_computed and not self.model.shapes):  # The database declines these.
-            return False
-        former_names = self.unknown_former_names(self.name)
-        return bool(former_names and (affected_by if is_computed else written_among)(former_names, plan.set))
-
-    def former_names_among(self, fields: Iterable[str], collection: str) -> list[FormerName]:
-        """Return those of `unknown_former_names` that new values for some attributes would write."""
-        if not (former_names := self.unknown_former_names(collection)):
-            return []
-        return written_among(former_names, {self.model.field(name).name for name in fields if name != METADATA})
-
-    def refuse_hiding(self, id: str, collection: str, before: bytes, after: bytes) -> None:
-        """Raise InvalidArgument if the new JSON would hide a value under a former name of a field."""
-        refuse_hiding(self.unknown_former_names(collection), id, before, after)
+        return body_of(members | {METADATA: metadata}, stored.collection)
 
     def require_own_class(self, key: Key) -> None:
         """Raise DocumentDoesNotFit before a write removes a document that belongs to a relative of the class."""

@@ -66,11 +66,6 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
 
 
-def is_computed(plan: Plan) -> bool:
-    """Return whether an edit assigns anything but constants to top-level fields."""
-    return any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
-
-
 def send_by_key(database: Connected, collection: str, plan: Plan, key: Key) -> Edited | None:
     """Run an edit of the document that a key names.
 

@@ -164,13 +164,13 @@ class Tracked:
             members = model.members(self.value) | {METADATA: carried}
             put = self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
             return self.collection.with_twin(put)
+        self.collection.model.prepare(writes=True)
         members = self._members()
         metadata = self._stored_metadata
         if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:
             metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
         keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved[METADATA])) == expiry_in(self.metadata)
         body = body_of(members | {METADATA: metadata}, self.collection.name)
-        self.collection.refuse_hiding(self.id, self.collection.name, self._stored_json, body)
         return Command(self.id, body, self.expected, keeps_expiry=keeps_expiry)
 
     def _members(self) -> Members:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import product
-from typing import Annotated
+from itertools import combinations, product
+from typing import Annotated, Any
 
 import msgspec
+from msgspec.structs import replace
 
 from pynori.documents.collection_names import plural
 from pynori.documents.unique_rules import Path, UniqueRule
@@ -30,6 +31,27 @@ class FormerName(msgspec.Struct, frozen=True, rename="pascal"):
     path: Annotated[Path, msgspec.Meta(min_length=1)]
     name: str
 
+    @property
+    def path_before(self) -> Path:
+        return *self.path[:-1], self.name
+
+    def for_writer(self) -> dict[str, Any]:
+        """Return it as the writer reads and stores it (`ext/pynori_core/writer/former_names.pyx`)."""
+        old_path = ".".join(self.path_before)
+        new_path = ".".join(self.path)
+        refusal = (
+            f"would have both '{new_path}' and its former name '{old_path}', which hides a value. Use Formerly, or "
+            f"migrate with Rename({old_path!r}, {new_path!r})."
+        )
+        return {"Path": self.path, "Name": self.name, "Refusal": refusal}
+
+
+class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
+    """Says that values are about to move from one path of a collection's documents to another."""
+
+    old: Annotated[Path, msgspec.Meta(min_length=1)]
+    new: Annotated[Path, msgspec.Meta(min_length=1)]
+
 
 class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """The classes of a collection. It has several `bases` after a class was renamed or moved."""
@@ -46,6 +68,22 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     @property
     def ancestors(self) -> set[str]:
         return {name for base in self.bases for name in base.ancestors}
+
+    @property
+    def exclusive_names(self) -> tuple[FormerName, ...]:
+        """The pairs of names of which an object may have only one. Two former names of a field are such a pair."""
+        siblings = (
+            FormerName(newer.path_before, older.name)
+            for newer, older in combinations(self.former_names, 2)
+            if newer.path == older.path
+        )
+        return distinct((*self.former_names, *siblings))
+
+    def after_rename(self, rename: FieldRename) -> ClassRecord:
+        """Return the record without the former names that a finished rename has made needless."""
+        paths = {rename.old, rename.new}
+        kept = (former for former in self.former_names if {former.path, former.path_before} != paths)
+        return replace(self, former_names=tuple(kept))
 
     def merged(self, other: ClassRecord, collection: str) -> ClassRecord:
         """Return what holds after the documents of `other` have joined the collection.
@@ -90,7 +128,7 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
         """Return the paths under which the classes write a field that has or had this one."""
         paths = {path}
         for former in self.former_names:  # Those of outer fields come first.
-            old = (*former.path[:-1], former.name)
+            old = former.path_before
             paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
         return paths - {path} or paths
 

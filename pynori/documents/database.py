@@ -62,7 +62,7 @@ from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
-from pynori.documents.unique_rules import Suspension, UniqueRule, encode_rules
+from pynori.documents.unique_rules import FormerNames, Suspension, UniqueRule, encode_rules
 from pynori.documents.value_indexes import ValueIndexes
 from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
@@ -619,14 +619,18 @@ class Database:
 
     @with_our_errors
     def enforce_unique(
-        self, rules: Sequence[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False
+        self,
+        rules: Sequence[UniqueRule],
+        suspension: Suspension | None = None,
+        is_shard: bool = False,
+        former_names: FormerNames | None = None,
     ) -> None:
         """Check all later batches against these rules. The next one waits until a new rule's documents are read.
 
         With a `suspension`, they refuse every new value, because another instance may be taking it. In a shard,
-        they refuse one that the batch has not claimed in all shards.
+        they refuse one that the batch has not claimed in all shards. No batch may hide a value under `former_names`.
         """
-        self._writer.enforce_unique(encode_rules(rules, suspension, is_shard))
+        self._writer.enforce_unique(encode_rules(rules, suspension, is_shard, former_names))
         self.unique_rules = tuple(rules)
         self._ruled_collections = CollectionFilter({key_of(rule.collection) for rule in rules})
 

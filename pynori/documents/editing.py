@@ -33,7 +33,6 @@ from pynori.documents.finds import with_page
 from pynori.errors import InvalidArgument, InvalidQuery, with_our_errors
 
 if TYPE_CHECKING:
-    from pynori.documents.catalog import Catalog
     from pynori.documents.database import Database
 
 # How many candidates each attempt of a claim names. Concurrent claims each need one.
@@ -48,15 +47,7 @@ class _Find(msgspec.Struct, rename="pascal"):
     order: msgspec.Raw = msgspec.Raw(b"[]")
 
 
-class _Assignments(msgspec.Struct, rename="pascal"):
-    """The part of a `Plan` that says which fields it writes."""
-
-    type: msgspec.Raw = msgspec.Raw(b"null")
-    set: dict[str, msgspec.Raw] = {}
-
-
 _decode_find = msgspec.json.Decoder(_Find).decode
-_decode_assignments = msgspec.json.Decoder(_Assignments).decode
 
 
 class Candidates(NamedTuple):
@@ -115,17 +106,6 @@ class Editor(ABC):
             return await self._write(batch)
         except InvalidArgument as error:
             raise_refusal(error)
-
-
-def writes_former_name(catalog: Catalog, edit: Edit) -> bool:
-    """Return whether an edit of dicts assigns to the former name of a field. Only the client checks what that hides."""
-    if not (former_names := catalog.entry(edit.collection).classes.former_names):
-        return False
-    try:
-        plan = _decode_assignments(edit.plan)
-    except msgspec.DecodeError, RecursionError:  # The writer refuses such a plan.
-        return False
-    return bytes(plan.type) == b"null" and any(len(name.path) == 1 and name.name in plan.set for name in former_names)
 
 
 def _order_of(edit: Edit) -> msgspec.Raw:

@@ -25,6 +25,7 @@ from pynori.letters import to_lower
 if TYPE_CHECKING:
     from pynori_core.writer import UniqueValues
 
+type FormerNames = Mapping[str, Sequence[Mapping[str, Any]]]  # by collection, in the writer's form
 Path = tuple[str, ...]  # the names that lead to a field in a document
 UNIQUE_PREFIX: Final = "Unique/"  # begins the name of a rule
 UPSERT_SIZE_BYTES_MAX: Final = 256 * limits.KIB  # of a request to a server, whose event loop parses it
@@ -303,14 +304,21 @@ class Upserted(msgspec.Struct, rename="pascal"):
     kept_json: str = ""  # of the `kept_field`, if an owner was replaced
 
 
-def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False) -> bytes:
+def encode_rules(
+    rules: Iterable[UniqueRule],
+    suspension: Suspension | None = None,
+    is_shard: bool = False,
+    former_names: FormerNames | None = None,
+) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
     from pynori_core.documents import key_of
 
     flags = {"IsSuspended": True, "IsConverting": suspension is Suspension.CONVERTING} if suspension else {}
     if is_shard:
         flags["IsSharded"] = True
-    by_collection: dict[str, list[dict[str, Any]]] = {}
+    by_collection: dict[str, Any] = {}
     for rule in rules:
         by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | flags)
+    if former_names:
+        by_collection[""] = {key_of(collection).decode(): names for collection, names in former_names.items()}
     return msgspec.json.encode(by_collection) if by_collection else b""

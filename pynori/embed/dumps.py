@@ -153,7 +153,7 @@ class OpenFolder:
     async def _follow_configuration(self) -> None:
         record, catalog, has_all_rules = read_record(self._directory, self.database.id, self.database.options.key)
         if has_all_rules:
-            self.database.enforce_unique(catalog.rules)
+            self.database.enforce_unique(catalog.rules, former_names=catalog.former_names)
         if record:
             self._schemas.follow(record)
 

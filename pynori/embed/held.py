@@ -45,7 +45,6 @@ from pynori.api.records import Response, Stored
 from pynori.api.snapshot import Scan, sizes
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogChange
-from pynori.documents.editing import writes_former_name
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -141,7 +140,9 @@ class Held(Backend):
             self.purger = Purger(self)
             self._record_at_open = record = read_record(self._directory, self.id, self.key)
             if record.has_all_rules and not options.read_only:
-                self._writer.enforce_unique(encode_rules(record.catalog.rules))
+                self._writer.enforce_unique(
+                    encode_rules(record.catalog.rules, former_names=record.catalog.former_names)
+                )
             if record.needs_parts:
                 self.parts()
             self._start_sweeps()
@@ -519,8 +520,6 @@ class Held(Backend):
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
         """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
         self.expiry.settle()
-        if writes_former_name(self._present_catalog(), edit):
-            return None
         editor = EmbeddedEditor(execute or self.execute_in_turn, self._database_for_finds)
         return editor.run_now(edit)
 
@@ -642,19 +641,21 @@ class Held(Backend):
 
     def catalog(self, collection: str = "") -> Catalog:
         self._check_open()
-        return self._present_catalog().only(collection)
-
-    def _present_catalog(self) -> Catalog:
         parts = self._parts
-        return self._record_at_open.catalog if parts is None else parts.catalog
+        return (self._record_at_open.catalog if parts is None else parts.catalog).only(collection)
 
     def change_catalog(self, change: CatalogChange) -> None:
+        if change.renames:
+            self.operations.refuse_missed_renames(change)
+        if change.is_only_check:
+            return
         if change.is_only_of_classes:  # The first put of a class does not start the parts.
             with self._loading:
                 self._check_open()
                 if not self._record_at_open.has_all_rules:  # A stored catalog would hide the missing ones.
                     raise OperationFailed("the classes cannot be recorded while the index definitions are damaged")
-                if self._parts is None:
+                keeps_names = change.classes and change.classes.former_names == change.replaced_classes.former_names
+                if self._parts is None and keeps_names:
                     self._record_at_open = self._record_at_open.save_change(change, self._directory, self.key)
                     return
         self.parts().configure(CATALOG, msgspec.to_builtins(change))

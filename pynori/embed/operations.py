@@ -39,6 +39,7 @@ from pynori.letters import to_lower
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
+    from pynori.documents.catalog import CatalogChange
     from pynori.documents.collection_operations import Order, Progress
     from pynori.documents.kinds import ExtensionCommand
     from pynori.documents.wire import SeriesArrays
@@ -125,6 +126,15 @@ class HeldOperations:
         from pynori.documents.collection_operations import FIELD, unfinished_orders
 
         return unfinished_orders({FIELD: self.configuration(FIELD)})
+
+    def refuse_missed_renames(self, change: CatalogChange) -> None:
+        """Raise InvalidArgument if an index, a subscription or a schema would miss one of the `renames` of a change."""
+        part = self.start_collection_operations()
+
+        async def check() -> None:
+            part.refuse_missed_renames(change)
+
+        self._held.parts().on_loop(check)
 
     def start_collection_operations(self) -> CollectionOperations:
         """Return the part that runs renames and drops. It resumes the unfinished ones when it starts."""

@@ -33,7 +33,7 @@ from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.time_rules import deleter_of
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import FormerNames, UniqueRule
 from pynori.embed.configuration import require_own_configuration, save_configuration
 from pynori.embed.folder_files import data_directory_of
 from pynori.embed.loop_call import LoopCall
@@ -96,7 +96,7 @@ class EmbeddedParts:
         self._committed = committed
         self._announced_etag = store.last_etag
         self._record = record
-        self._enforced: list[UniqueRule] | None = None  # the rules that the writer was given last
+        self._enforced: tuple[list[UniqueRule], FormerNames] | None = None  # what the writer was given last
         # This lock ensures that no call reaches the loop after `close` has begun. It is reentrant because a signal
         # handler or a finalizer may make a call while it is held.
         self._entering = threading.RLock()
@@ -260,10 +260,12 @@ class EmbeddedParts:
     def _follow(self, record: dict[str, Any]) -> None:
         self._record = record
         if CATALOG in record and not self.database.options.read_only:
-            rules = self.parts.catalog.reader.read(record[CATALOG]).rules
-            if rules != self._enforced:
-                self.database.enforce_unique(rules)  # before another thread can read them
-                self._enforced = rules
+            catalog = self.parts.catalog.reader.read(record[CATALOG])
+            rules = catalog.rules
+            former_names = catalog.former_names
+            if (rules, former_names) != self._enforced:
+                self.database.enforce_unique(rules, former_names=former_names)  # before another thread can read them
+                self._enforced = (rules, former_names)
         for part in self.parts:
             # The other parts only tell the writer what to do.
             if not self.database.options.read_only or isinstance(part, DatabaseCatalog | TimeRules | SeriesPolicies):

@@ -54,6 +54,12 @@ class WrongKey(InvalidArgument):
     code = "wrong_key"
 
 
+class MissedRename(InvalidArgument):
+    """An index, a subscription, a task or a schema uses only the old name of a field that is to be renamed."""
+
+    code = "missed_rename"
+
+
 class KeyCollision(InvalidArgument):
     """A write would give two documents one key, or keys that differ only in case, or its key names two documents."""
 

@@ -23,7 +23,7 @@ import pydantic
 import pytest
 
 import pynori
-from pynori.errors import DocumentDoesNotFit, DuplicateValue
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument
 from tests.api.rules import with_forced_rules
 
 LIBRARIES = ["dataclass", "attrs", "msgspec", "pydantic", "aliases"]
@@ -33,7 +33,6 @@ VALUES = {
     str: ["ash", "elm", "oak", None],
     Decimal: [Decimal("19.90"), Decimal("1234567890123456.78"), Decimal("1234567890123456.79")],
 }
-NAMES_MAX = 3
 decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
@@ -129,7 +128,7 @@ class Version:
             slots[position] = replace(slot, default=slot.draw(rand))
         else:
             name = rand.choice([new_name, new_name, slot.name.swapcase(), slot.names[-1]])
-            slots[position] = replace(slot, names=tuple(dict.fromkeys((name, *slot.names)))[:NAMES_MAX])
+            slots[position] = replace(slot, names=tuple(dict.fromkeys((name, *slot.names))))
         return replace(self, slots=tuple(slots))
 
 
@@ -247,7 +246,11 @@ class History:
         version = self.rand.choice([self.version, *self.versions[-4:]])
         id = self.new_id()
         self.stored[id] = version.draw(self.rand)
-        self.db.collection(version.cls, self.dicts.name).put(self.stored[id], id=id)
+        try:
+            self.db.collection(version.cls, self.dicts.name).put(self.stored[id], id=id)
+        except InvalidArgument as error:  # An old program cannot start any more. One that is running writes this.
+            assert version != self.version, error
+            self.dicts.put(self.stored[id], id=id)
 
     def step_put_untidy(self):
         document = self.rand.choice(self.versions).draw(self.rand) | self.version.draw(self.rand)

@@ -199,7 +199,9 @@ def test_a_unique_value_in_another_form_is_taken(db, stored):
 
 def test_an_old_class_does_not_take_renamed_values_for_its_default(memory):
     old = memory.collection(make_dataclass("Page", [("visits", int, 0)]), unique=["visits"])
-    memory.collection(Page, unique=["hits"]).put_many([Page(1), Page(2)])
+    new = memory.collection(Page, unique=["hits"])
+    old.put({"visits": 3})  # Its program is running before the rename.
+    new.put_many([Page(1), Page(2)])
     old.put({"visits": 0})
     with pytest.raises(DuplicateValue):
         old.put({"visits": 1})

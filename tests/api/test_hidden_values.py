@@ -1,4 +1,4 @@
-"""A write without the class does not hide the value that a document has under a former name of a field."""
+"""No write hides the value that a document has under a former name of a field, and no class overlooks it."""
 
 from dataclasses import dataclass, field
 from typing import Annotated
@@ -6,7 +6,7 @@ from typing import Annotated
 import pytest
 
 import pynori
-from pynori import Formerly
+from pynori import Formerly, Migration, Rename
 from pynori.errors import DuplicateValue, InvalidArgument
 
 
@@ -24,6 +24,8 @@ class Page:
 
 OLD = {"visits": 10, "sections": [{"length": 3}], "notes": {"a": {"length": 4}}}
 
+SCRIPT = b'{"Query": "from Pages update { this.hits = 1 }"}'
+
 
 def set_default(page):
     page.setdefault("hits", 0)
@@ -39,6 +41,10 @@ WRITES = {
     "increment": lambda db, pages: pages.increment(1, hits=1),
     "equal amount": lambda db, pages: pages.increment(1, hits=10),
     "function": lambda db, pages: pages.update(1, set_default),
+    "constant": lambda db, pages: pages.update(1, hits=1),
+    "null": lambda db, pages: pages.where().update(hits=None),
+    "put": lambda db, pages: pages.put({"visits": 10, "hits": 1}, id=1),
+    "script": lambda db, pages: db.backend.operations.change_matching(SCRIPT, True),
     "by id": lambda db, pages: db.update("pages/1", set_default),
     "computed": lambda db, pages: pages.where().update(hits=pages.fields.visits + 1),
     "migration": lambda db, pages: pages.migrate(set_default, name="defaults"),
@@ -53,6 +59,7 @@ def test_a_dict_does_not_hide_a_former_value(db, write):
     pages = db.collection("Pages")
     pages.put(OLD, id=1)
     typed = db.collection(Page)
+    assert typed[1].hits == 10
     with pytest.raises(InvalidArgument, match="its former name"):
         write(db, pages)
     assert pages[1] == OLD
@@ -93,3 +100,147 @@ def test_a_former_name_ends_when_the_class_no_longer_has_it(tmp_path):
         db.collection(Later, "Pages").put(Later())
         pages = db.collection("Pages")
         assert pages.increment(pages.put({"visits": 10}), hits=1) == {"visits": 10, "hits": 1}
+
+
+@dataclass
+class Renamed:
+    hits: int = 0
+
+
+@dataclass
+class Original:
+    visits: int = 0
+
+
+def test_a_running_program_obeys_a_former_name_that_is_recorded_later(url):
+    with pynori.open(url) as typed, pynori.open(url) as untyped:
+        pages = untyped.collection("Pages")
+        pages.put(OLD, id=1)
+        pages.increment(1, visits=1)
+        assert typed.collection(Page)[1].hits == 11
+        with pytest.raises(InvalidArgument, match="its former name"):
+            pages.increment(1, hits=1)
+
+
+def test_a_former_name_holds_after_a_reopening(tmp_path):
+    with pynori.open(tmp_path) as db:
+        db.collection(Page).put(Page(1), id=1)
+    with pynori.open(tmp_path) as db, pytest.raises(InvalidArgument, match="its former name"):
+        db.collection("Pages").update(1, visits=2)
+
+
+def test_two_former_names_of_a_field_exclude_each_other(db):
+    @dataclass
+    class Twice:
+        views: Annotated[int, Formerly("hits", "visits")] = 0
+
+    pages = db.collection("Pages")
+    pages.put({"visits": 10}, id=1)
+    assert db.collection(Twice, "Pages")[1].views == 10
+    with pytest.raises(InvalidArgument, match="its former name"):
+        pages.increment(1, hits=1)
+
+
+def test_a_value_that_was_hidden_before_stays_until_a_migration_chooses(db):
+    pages = db.collection("Pages")
+    pages.put({"visits": 10, "hits": 1}, id=1)
+    db.collection(Page).put(Page(), id=2)
+    pages.update(1, title="Home")
+    with pytest.raises(InvalidArgument, match="its former name"):
+        pages.increment(1, visits=1)
+    db.migrate([Migration("choose", pages, Rename("visits", "hits", keep="old"))])
+    assert pages[1] == {"hits": 10, "title": "Home"}
+
+
+CALLS = {
+    "get": lambda pages: pages.get(1),
+    "count": lambda pages: pages.where(pages.fields.hits > 5).count(),
+    "put": lambda pages: pages.put(Renamed()),
+    "increment": lambda pages: pages.increment(1, hits=1),
+    "delete": lambda pages: pages.where(pages.fields.hits == 0).delete(),
+}
+
+
+@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+def test_a_class_is_refused_if_it_drops_formerly_before_the_migration(db, call):
+    db.collection("Pages").put({"visits": 10}, id=1)
+    assert db.collection(Page)[1].hits == 10
+    pages = db.collection(Renamed, "Pages")
+    with pytest.raises(InvalidArgument, match=r"Rename\('visits', 'hits'\)"):
+        call(pages)
+    db.migrate([Migration("visits to hits", pages, Rename("visits", "hits"))])
+    assert pages[1] == Renamed(10)
+
+
+def test_a_class_is_refused_if_it_drops_the_older_of_two_former_names(db):
+    @dataclass
+    class Again:
+        views: Annotated[int, Formerly("hits")] = 0
+
+    db.collection("Pages").put({"visits": 10}, id=1)
+    assert db.collection(Page)[1].hits == 10
+    with pytest.raises(InvalidArgument, match=r"Rename\('visits', 'views'\)"):
+        db.collection(Again, "Pages").get(1)
+
+
+def test_a_class_without_formerly_can_run_the_migration_itself(db):
+    db.collection("Pages").put({"visits": 10}, id=1)
+    assert db.collection(Page)[1].hits == 10
+    pages = db.collection(Renamed, "Pages")
+    assert pages.migrate(lambda page: {"hits": page["visits"]}, name="visits to hits") == 1
+    assert pages[1] == Renamed(10)
+
+
+def test_a_nested_class_is_refused_if_it_drops_formerly(db):
+    @dataclass
+    class Part:
+        words: int = 0
+
+    @dataclass
+    class Book:
+        notes: dict[str, Part] = field(default_factory=dict)
+
+    db.collection("Pages").put(OLD, id=1)
+    assert db.collection(Page)[1].notes["a"].words == 4
+    with pytest.raises(InvalidArgument, match=r"Formerly\('length'\)"):
+        db.collection(Book, "Pages").get(1)
+
+
+def test_the_old_class_is_refused_once_a_document_has_the_new_name(db):
+    db.collection(Page).put(Page(10), id=1)
+    with pytest.raises(InvalidArgument, match=r"Formerly\('hits'\)"):
+        db.collection(Original, "Pages").get(1)
+
+
+def test_a_finished_rename_frees_the_former_name(db):
+    pages = db.collection("Pages")
+    pages.put({"visits": 10}, id=1)
+    assert db.collection(Page)[1].hits == 10
+    db.migrate(
+        [
+            Migration("visits to hits", pages, Rename("visits", "hits")),
+            Migration("list the visits", pages, lambda page: page.update(visits=["ada"])),
+        ]
+    )
+    assert pages[1] == {"hits": 10, "visits": ["ada"]}
+
+
+def test_a_sibling_keeps_a_field_with_the_former_name(db):
+    @dataclass
+    class User:
+        name: str = ""
+
+    @dataclass
+    class Member(User):
+        level: Annotated[int, Formerly("tier")] = 0
+
+    @dataclass
+    class Partner(User):
+        tier: int = 0
+        level: int = 0
+
+    users = db.collection(User, subclasses=[Member, Partner])
+    users.put(Member("ada", 1), id=1)
+    users.put(Partner("bob", 1, 2), id=2)
+    users.put(Partner("bob", 3, 4), id=2)
+    assert users[2] == Partner("bob", 3, 4)

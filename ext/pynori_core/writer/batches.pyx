@@ -40,6 +40,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     output_clear(&writer.deferred)
     output_clear(&writer.unique.suspects)
     writer.unique.has_taken_value = False
+    writer.unique.is_committed = claims.size == 1      # see COMMITTED
     while position < size:
         command_decode(commands + position, &command)
         writer.unique.command_index = index

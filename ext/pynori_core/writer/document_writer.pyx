@@ -502,7 +502,7 @@ cdef class DocumentWriter:
             atomic_add32(&self.inside, <uint32_t>-1)
 
     def enforce_unique(self, bytes rules_json not None):
-        """Check all later batches against these unique rules, or none if they are empty.
+        """Check all later batches against these unique rules and former names, or none if they are empty.
 
         The next batch waits until the documents of a new rule are read.
         """

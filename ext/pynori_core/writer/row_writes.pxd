@@ -58,6 +58,7 @@ cdef struct UniqueState:
     Output other_value                 # of the one that it is compared with
     Output suspects                    # of the batch that is being executed
     uint32_t command_index             # in that batch
+    bint is_committed                  # That batch has passed a trial, and no rule may refuse it any more.
     bint has_taken_value               # That batch has given a document a value that it did not hold.
 
 cdef enum TreePresence:

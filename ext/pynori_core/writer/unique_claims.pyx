@@ -53,8 +53,7 @@ cdef int rules_check(Writer* writer, Span claims, Output* results, CommandFailur
     cdef ClaimCheck check
     check.has_claims = lock_decode(claims, &check.claims)
     output_init(&check.missing, 0)
-    cdef bint is_committed = claims.size == 1
-    cdef int code = OK if is_committed else suspects_check(writer, &check, results, failure)
+    cdef int code = OK if writer.unique.is_committed else suspects_check(writer, &check, results, failure)
     if code == OK and check.has_claims:
         code = foreign_claims_check(writer, &check, results, failure)
     code = code or check.missing.failure

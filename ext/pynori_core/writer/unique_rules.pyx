@@ -115,7 +115,7 @@ cdef bint has_rule(Writer* writer, uint64_t rule_id) noexcept nogil:
     cdef Text name
     cdef uint32_t index = 0
     while blittable_property(&all_rules, index, &name.data, &name.size, &rules) == OK:
-        if is_among_rules(&rules, rule_id):
+        if name.size != 0 and is_among_rules(&rules, rule_id):
             return True
         index += 1
     return False
@@ -176,6 +176,8 @@ cdef int indexes_complete(Writer* writer, uint32_t* change_count) noexcept nogil
     cdef int code = OK
     while blittable_property(&all_rules, collection_index, &collection_key.data, &collection_key.size, &rules) == OK:
         collection_index += 1
+        if collection_key.size == 0:   # of the former names
+            continue
         collection_key.size = min(collection_key.size, <size_t>ID_KEY_SIZE_MAX)
         for index in range(blittable_count(&rules)):
             rule = element_of(&rules, index)

@@ -199,6 +199,8 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
     cdef bint moves = code == OK and is_move(writer, command, &subject, collection)
     if code == OK and likely(not command.header.exact and not moves):
         code = check_collection(writer, command, &subject, collection, failure)
+    if code == OK and writer.unique.rules.size != 0 and subject.exists:
+        code = check_former_names(writer, command, &subject, failure)
     if unlikely(code != OK):
         return code
     vector_count = vector_next(writer, command, &subject)

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 from typing import Any, Final
 
+from pynori.api.collection_model import CollectionModel
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
@@ -17,10 +18,11 @@ from pynori.api.migrations.history import Record, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.rename_check import check_rename
+from pynori.api.migrations.rename_dependants import refuse_dependants
 from pynori.api.migrations.runner import Runner
 from pynori.api.names import folded
 from pynori.documents.collection_names import plural, record_id
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import Forbidden, InvalidArgument, PynoriError
 
 _CALLER_LEVEL: Final = 5  # of the program's frame, for a warning
 _SIMILARITY_MIN: Final = 0.8  # Two swapped letters among five reach it.
@@ -59,7 +61,11 @@ def _check_first_renames(database: Connected, pending: list[Migration]) -> None:
     """Check the first migration of each collection, since only that one would find the documents as they are stored."""
     collections = [folded(migration.collection) for migration in pending]
     for position in map(collections.index, dict.fromkeys(collections)):
-        _check_unfinished_rename(database, pending[position], pending[position + 1 :])
+        first = pending[position]
+        _check_unfinished_rename(database, first, pending[position + 1 :])
+        if isinstance(first.change, Rename):
+            with suppress(Forbidden):  # A dry run needs no permission to write.
+                refuse_dependants(database, first.collection, first.change)
 
 
 def _check_unfinished_rename(database: Connected, migration: Migration, later: list[Migration]) -> None:
@@ -101,6 +107,8 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     if not record.finished:
         check_collection(backend, migration)
         _check_unfinished_rename(documents.database, migration, [])
+    if isinstance(documents.model, CollectionModel):
+        documents = Documents(documents.database, documents.name, documents.model.for_migration())
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
     if runner.has_run and not runner.report.total_count:

@@ -47,6 +47,10 @@ class Rename:
     def __call__(self, document: dict[str, Any]) -> None:
         self._descend(document, 0)
 
+    def path_after(self, path: Path) -> Path:
+        """Return where the value at a path is afterwards."""
+        return self.new + path[len(self.old) :] if path[: len(self.old)] == self.old else path
+
     def _descend(self, value: Any, depth: int) -> None:
         """Follow the names that both paths share."""
         if isinstance(value, list):

@@ -29,7 +29,7 @@ def check_rename(backend: Backend, migration: Migration, later: Sequence[Migrati
         return
     final_name = _final_name(rename, migration.collection, later)
     losers = [(shape, field) for shape, field in readers if final_name not in (field.name, *field.other_names)]
-    if final_name is None or not losers or not _is_stored(backend, migration.collection, rename.old):
+    if final_name is None or not losers or not is_stored(backend, migration.collection, rename.old):
         return
     shape, field = losers[0]
     advice = f"Rename it to '{field.name}'."
@@ -57,7 +57,7 @@ def _final_name(rename: Rename, collection: str, later: Sequence[Migration]) -> 
     return path[-1] if path[:-1] == rename.new[:-1] else None
 
 
-def _is_stored(backend: Backend, collection: str, path: tuple[str, ...]) -> bool:
+def is_stored(backend: Backend, collection: str, path: tuple[str, ...]) -> bool:
     """Return whether any document has a field. A new database replays its migrations beside much later classes."""
     with backend.scan(None, collection, "", 0, None, False) as documents:
         return any(has_path(document, path) for document in documents)

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.api import edits
 from pynori.api.backend import Command, Transaction, pause_ms
-from pynori.api.catalog import declare_successor
 from pynori.api.connected import Connected
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -30,11 +29,12 @@ from pynori.api.migrations.imported import refuse_imported
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
+from pynori.api.migrations.rename_dependants import begin_rename, end_rename
 from pynori.api.migrations.sources import Backlog, Source
 from pynori.api.migrations.state import Entries
 from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
-from pynori.api.migrations.unique_fields import LapseCheck, known_rules, renamed_rules
+from pynori.api.migrations.unique_fields import LapseCheck, known_rules
 from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import MARKS_PREFIX, Workspace
 from pynori.api.names import folded
@@ -147,7 +147,7 @@ class Runner:
 
     def _work_through(self, backlog: Backlog) -> None:
         if isinstance(self._migration.change, Rename):
-            self._copy_unique_rules(self._migration.change)
+            begin_rename(self._database, self._migration.collection, self._migration.change)
         backlog.fill(self._migration.collection, self._lease.record.last, self._lease.renew_if_due)
         self.report.total_count = self.report.done_count + backlog.count
         done_steps = 0
@@ -158,11 +158,6 @@ class Runner:
             if done_steps % _STEPS_PER_TRIM == 0:
                 self._database.backend.trim_memory()
             self._progress.show(self.report)
-
-    def _copy_unique_rules(self, rename: Rename) -> None:
-        """Keep a unique field unique under its new name. The old rule stays, for programs that use the old name."""
-        for rule in renamed_rules(self._database.unique_rules(self._migration.collection), rename):
-            declare_successor(self._database, rule)
 
     @cached_property
     def _lapse_check(self) -> LapseCheck:
@@ -291,7 +286,12 @@ class Runner:
     ) -> None:
         """Write a transaction, and record with it that the first keys of the backlog are done."""
         record = self._lease.record
-        if len(keys) == backlog.count:
+        is_last = len(keys) == backlog.count
+        if is_last and isinstance(self._migration.change, Rename):
+            is_last = not transaction.commands  # Otherwise a further step, without documents, ends it.
+            if is_last:
+                end_rename(self._database, self._migration.collection, self._migration.change)
+        if is_last:
             fields["finished"] = wire_time(SystemClock().now())
             fields["runner"] = ""
             fields["function"] = self._lease.fingerprints()

@@ -20,9 +20,8 @@ from pynori.errors import InvalidArgument, PynoriError
 
 def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[UniqueRule]:
     """Yield each rule of a renamed field under its new name."""
-    length = len(rename.old)
     for rule in rules:
-        moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
+        moved = {path: rename.path_after(path) for path in rule.paths}
         if tuple(moved.values()) != rule.paths:
             yield rule.renamed(moved)
 

@@ -28,7 +28,6 @@ from pynori.api.document import (
     replacing_metadata,
     unwritable,
 )
-from pynori.api.hidden_values import refuse_hiding
 from pynori.api.mapping.instances import is_instance
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.class_marks import MarkWriter
@@ -248,9 +247,6 @@ class Workspace:
                 self.has_marks = True
             if body == copy.baseline and (body is None or not copy.was_deleted):
                 continue
-            if body is not None and copy.baseline is not None:
-                former_names = self.source.database.classes.former_names(copy.collection)
-                refuse_hiding(former_names, copy.id, copy.baseline, body)
             was_deleted = copy.was_deleted or (key in self.changes and self.changes[key].was_deleted)
             self.changes[key] = Change(copy.id, copy.collection, body, was_deleted)
             self.size_bytes += len(body or key)

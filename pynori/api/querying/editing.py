@@ -90,6 +90,4 @@ class ConditionalEdit:
     def _send(self, limit: int, **candidates: Any) -> Edited | None:
         self._plan.limit = limit
         documents = self._documents
-        if documents.may_hide(self._plan):
-            return None
         return edits.send(documents.database, documents.name, self._plan, **candidates)

@@ -61,7 +61,6 @@ class Update:
         self._fields = fields
         is_uniform = change is None and METADATA not in fields and all(map(documents.model.is_plain, fields))
         is_uniform = is_uniform and not any(map(holds_objects, fields.values()))
-        is_uniform = is_uniform and not documents.former_names_among(fields, documents.name)
         self._names = [documents.model.field(name).name for name in fields] if is_uniform else []
         self._texts: Members = {}  # The JSON of the new values, once the first document has shown it.
 

@@ -19,6 +19,9 @@ async def change(request: Request) -> Response:
     opened = request.open_database()
     await opened.rules_file.finish()  # A repeated change must fail too while the copy is outdated.
     given = read_change(request.json_object())
+    opened.collection_operations.refuse_missed_renames(given)
+    if given.is_only_check:
+        return json_response({})
     index = await apply_change(request.server.state.records, request.database_name, given, opened.catalog.reader)
     await opened.rules_file.finish()
     return json_response({"RaftCommandIndex": index})

@@ -18,7 +18,6 @@ from pynori.documents.editing import (
     build_batch,
     outcome_of,
     raise_refusal,
-    writes_former_name,
 )
 from pynori.documents.edits import Edit, EditDeclined, EditResponse, NothingMatched, Outcome
 from pynori.documents.receipts import Receipt
@@ -97,8 +96,6 @@ def _run(request: Request, database: Database, receipt: Receipt | None) -> Reply
         edit = _decode(request.body)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise InvalidArgument(f"the body must describe an edit: {error}") from None
-    if writes_former_name(request.open_database().catalog.current, edit):
-        raise EditDeclined("the edit writes the former name of a field")
     editor = _ServerEditor(request, receipt)
     if edit.find or edit.is_claim or database.cold_reads.are_likely:
         return _read_and_run(editor, database, edit)

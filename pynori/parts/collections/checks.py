@@ -50,7 +50,7 @@ class LostKeys:
                     f"rename() keeps the ids, so the key '{row.id[len(self._prefix) :]}' would not find '{row.id}' in "
                     f"'{self._order.new_name}', and a put under it would create a second document. If your programs "
                     "use only full ids, and no class with an integer or a UUID as its id, pass full_ids=True. To keep "
-                    "the keys, give the documents new ids with step.move() in a migration."
+                    f"the keys, keep the name, as in db.collection(NewClass, {self._order.collection!r})."
                 )
 
     async def _is_generated(self, key: str) -> bool:

@@ -7,7 +7,8 @@ so those that only read it go on, and see the deletions. One that writes the col
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple
 
 from pynori.documents.collection_names import stems_prefix
 from pynori.documents.collection_operations import Order
@@ -18,6 +19,16 @@ from pynori.indexes.index import Index
 from pynori.rql.parser import parse
 from pynori.text.filters import lower
 
+ALL_DOCUMENTS: Final = "@all_docs"  # in place of a collection
+
+
+class Language(Enum):
+    """That of a definition."""
+
+    RQL = auto()
+    CODE = auto()  # C# or JavaScript
+    JSON = auto()
+
 
 class Dependant(NamedTuple):
     """Something whose definition names collections."""
@@ -25,11 +36,15 @@ class Dependant(NamedTuple):
     title: str
     reads: Sequence[str] = ()
     writes: Sequence[str] = ()
+    source: str = ""  # the part of the definition that names fields
+    language: Language = Language.CODE
 
 
 def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:
     for entry in entries:
-        yield Dependant(f"the subscription '{entry['SubscriptionName']}'", [parse(entry["Query"]).source.name])
+        title = f"the subscription '{entry['SubscriptionName']}'"
+        query = entry["Query"]
+        yield Dependant(title, [parse(query).source.name], source=query, language=Language.RQL)
 
 
 def is_caused_by(index: Index, collection: str) -> bool:
@@ -41,9 +56,8 @@ def is_caused_by(index: Index, collection: str) -> bool:
 
 def refuse_dependants(order: Order, indexes: Iterable[Index], others: Iterable[Dependant]) -> None:
     """Raise InvalidArgument, which lists all that stands in the way of an order."""
-    static_indexes = (index for index in indexes if not is_caused_by(index, order.collection))
     reasons = []
-    for dependant in (*_index_dependants(static_indexes), *others):
+    for dependant in (*list_index_dependants(indexes, order.collection), *others):
         written = set(map(lower, dependant.writes))
         reasons += [f"{dependant.title} writes '{name}'" for name in order.names if lower(name) in written]
         if order.new_name is not None and lower(order.collection) in map(lower, dependant.reads):
@@ -53,14 +67,17 @@ def refuse_dependants(order: Order, indexes: Iterable[Index], others: Iterable[D
         raise InvalidArgument(f"{order.title} is refused, because {listed}. Change or delete each of them first.")
 
 
-def _index_dependants(indexes: Iterable[Index]) -> Iterator[Dependant]:
+def list_index_dependants(indexes: Iterable[Index], collection: str) -> Iterator[Dependant]:
+    """Yield the static indexes, except those that the searches of a collection have created."""
     for index in indexes:
         definition = index.definition
-        if not isinstance(definition, IndexDefinition):
+        if not isinstance(definition, IndexDefinition) or is_caused_by(index, collection):
             continue
         loaded = () if index.feeder is None else index.feeder.loaded_collections
-        reads = [name for name in (*(index.collections or ()), *loaded) if name]
+        mapped = [ALL_DOCUMENTS] if index.collections is None else index.collections
+        reads = [name for name in (*mapped, *loaded) if name]
         writes = [] if definition.output_collection is None else [definition.output_collection]
         if writes and definition.output_pattern is not None:
             writes.append(definition.output_pattern_collection or f"{writes[0]}/References")
-        yield Dependant(f"the index '{definition.name}'", reads, writes)
+        source = "\n".join((*definition.maps, *definition.additional_sources.values()))
+        yield Dependant(f"the index '{definition.name}'", reads, writes, source)

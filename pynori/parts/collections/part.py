@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pynori import errors, limits
+from pynori.documents.catalog import CatalogChange
 from pynori.documents.collection_operations import (
     FIELD,
     WAIT_MS_MAX,
@@ -25,7 +26,8 @@ from pynori.documents.collection_operations import (
 )
 from pynori.documents.database import Database
 from pynori.parts.collections.contents import Contents, Shard
-from pynori.parts.collections.dependants import refuse_dependants
+from pynori.parts.collections.dependants import list_index_dependants, refuse_dependants
+from pynori.parts.collections.fields import list_schemas, refuse_missed_rename
 from pynori.parts.collections.site import Site
 from pynori.parts.collections.work import Overtaken, StageWork, horizon_of, refuse_conflicts
 from pynori.parts.part import Part, Record
@@ -104,6 +106,13 @@ class CollectionOperations(Part):
         await self._tasks.cancel()
 
     # ---- for callers
+
+    def refuse_missed_renames(self, change: CatalogChange) -> None:
+        """Raise InvalidArgument if an index, a task or the like would miss one of the `renames` of a change."""
+        for rename in change.renames:
+            indexes = list_index_dependants(self._site.indexes.all(), change.collection)
+            dependants = [*indexes, *self._site.dependants(), *list_schemas(self._site.record())]
+            refuse_missed_rename(change.collection, rename, dependants)
 
     async def begin(self, order: Order, is_by_admin: bool) -> Progress:
         """Store an order, unless it is stored already or has to wait for another one. Return the progress of either."""

@@ -20,7 +20,7 @@ from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, i
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
-from pynori.documents.unique_rules import Suspension, UniqueRule
+from pynori.documents.unique_rules import FormerNames, Suspension, UniqueRule
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts.catalog import CatalogReader, catalog_of
 from pynori.parts.part import Part, Record
@@ -83,6 +83,7 @@ class DatabaseUniqueRules(Part):
         self._state = state
         self._reader = CatalogReader()
         self._enforced: list[UniqueRule] | None = None
+        self._former_names: FormerNames = {}
         self._suspension: Suspension | None = None
         self._is_shard = False
         self._built: set[UniqueRule] = set()
@@ -92,17 +93,21 @@ class DatabaseUniqueRules(Part):
         self.follow(record)  # before any write, since the files may have the rules of another time
 
     def follow(self, record: Record) -> None:
-        self.rules = catalog_of(record, self._reader).rules
+        catalog = catalog_of(record, self._reader)
+        self.rules = catalog.rules
+        former_names = catalog.former_names
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         enforced = self.rules
         suspension = None
         if enforced and self._is_replicated:
             suspension = Suspension.CONVERTING if is_wanted(record) else Suspension.MULTI_MASTER
-        if enforced == self._enforced and suspension is self._suspension and is_shard(record) == self._is_shard:
+        has_same_rules = enforced == self._enforced and former_names == self._former_names
+        if has_same_rules and suspension is self._suspension and is_shard(record) == self._is_shard:
             return
         self._is_shard = is_shard(record)
-        self._database.enforce_unique(enforced, suspension, self._is_shard)
+        self._database.enforce_unique(enforced, suspension, self._is_shard, former_names)
+        self._former_names = former_names
         self._suspension = suspension
         self._enforced = enforced
         self._built.intersection_update(enforced)

@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+import msgspec
+
 from pynori.cluster.model.stored_json import as_list
 from pynori.cluster.state import ClusterState
-from pynori.parts.collections.dependants import Dependant, subscription_dependants
+from pynori.parts.collections.dependants import ALL_DOCUMENTS, Dependant, Language, subscription_dependants
 from pynori.server.tasks.etl.kinds import CDC_SINK, etl_tasks
 from pynori.subscriptions.definitions import Store
 
@@ -20,11 +22,15 @@ def list_dependants(state: ClusterState, name: str, subscriptions: Store) -> Ite
     for kind, task in etl_tasks(state.records.shared(name)):
         title = f"the {kind.title} task '{task.name}'"
         if kind is CDC_SINK:
-            tables = _objects_in(task.stored.get("Tables"))
-            yield Dependant(title, writes=[str(table.get("CollectionName")) for table in tables])
+            for table in _objects_in(task.stored.get("Tables")):
+                mapping = msgspec.json.encode(table).decode()
+                yield Dependant(
+                    title, writes=[str(table.get("CollectionName"))], source=mapping, language=Language.JSON
+                )
         else:
             for script in _objects_in(task.stored.get("Transforms")):
-                yield Dependant(title, reads=list(map(str, as_list(script.get("Collections")))))
+                collections = [ALL_DOCUMENTS] if script.get("ApplyToAllDocuments") else script.get("Collections")
+                yield Dependant(title, list(map(str, as_list(collections))), source=str(script.get("Script") or ""))
 
 
 def _objects_in(value: object) -> list[Mapping[str, Any]]:

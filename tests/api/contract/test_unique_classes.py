@@ -253,9 +253,11 @@ class After:
 
 @pytest.mark.parametrize(("kind", "name", "key"), [(Before, "visits", "new"), (After, "hits", "old")])
 def test_a_class_with_one_of_two_names_hides_no_value(db: pynori.Database, kind, name, key) -> None:
-    db.collection("Pages").put({"visits": 50}, id="old")
-    db.collection(During, "Pages").put(During(50), id="new")
+    during = db.collection(During, "Pages")
     pages = db.collection(kind, "Pages")
+    pages.delete(pages.put(kind()))  # Its program is running before the rename.
+    db.collection("Pages").put({"visits": 50}, id="old")
+    during.put(During(50), id="new")
     field = pages.fields[name]
     for change in (
         lambda: pages.increment(key, **{name: 1}),

@@ -1,0 +1,115 @@
+"""Refuses a put that would hide a value under the former name of a field.
+
+A class reads a renamed field from its former name only in an object that lacks the current one. So an object with both
+has a *hidden* value, which the class ignores, and drops at its next write. An increment of the missing current name
+would be enough for that.
+
+**Invariant:** a write of a client gives a stored document no further hidden value, and changes none that it has. Values
+that were hidden before the name was recorded thus stay until a migration chooses.
+
+The former names are among the unique rules, under the empty key (pynori/documents/TABLES.md).
+"""
+
+from libc.stdint cimport uint8_t, uint32_t
+
+from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_byte, output_clear
+from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text
+from pynori_core.encoding cimport (
+    BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BlittableValue, blittable_count, blittable_get,
+    blittable_property, blittable_string, json_write,
+)
+
+
+cdef int check_former_names(Writer* writer, const Command* command, Subject* subject,
+                            CommandFailure* failure) noexcept nogil:
+    """Examine a put of a document that exists."""
+    if command.header.exact or command.header.flags & ITEM_FROM_INDEX or writer.unique.is_committed:
+        return OK
+    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
+    cdef BlittableValue by_collection = member_of(&all_rules, b"")
+    cdef BlittableValue former_names = root_of(NULL, 0)
+    cdef BlittableValue former
+    cdef uint32_t index
+    cdef int code = OK
+    blittable_get(&by_collection, <const char*>command.collection_key, command.header.collection_key_size,
+                  &former_names)
+    for index in range(blittable_count(&former_names)):
+        former = element_of(&former_names, index)
+        code = code or check_former_name(writer, subject, &former, failure)
+    return code
+
+
+cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValue* former,
+                           CommandFailure* failure) noexcept nogil:
+    cdef Output* new_values = &writer.unique.value
+    cdef Output* old_values = &writer.unique.other_value
+    cdef BlittableValue document = root_of(subject.body, subject.body_size)
+    cdef Item stored
+    output_clear(new_values)
+    cdef size_t new_count = hidden_values_append(new_values, former, &document, 0)
+    if new_count == 0:
+        return OK
+    cdef int code = subject_row(writer, subject, &stored)
+    if code != OK:
+        return code
+    document = root_of(stored.body, stored.body_size)
+    output_clear(old_values)
+    cdef size_t old_count = hidden_values_append(old_values, former, &document, 0)
+    code = new_values.failure or old_values.failure
+    if code != OK or new_count < old_count or are_same_bytes(new_values, old_values):
+        return code
+    cdef BlittableValue refusal = member_of(former, b"Refusal")
+    cdef Text text = Text(NULL, 0)
+    blittable_string(&refusal, &text.data, &text.size)
+    error_set(&failure.detail, E_INVALID, b"document '%.*s' %.*s", shown_size(subject.id, subject.id_size), subject.id,
+              <int>text.size, text.data)
+    return E_INVALID
+
+
+cdef size_t hidden_values_append(Output* output, const BlittableValue* former, const BlittableValue* value,
+                                 uint32_t depth) noexcept nogil:
+    """Write the JSON of the hidden values within a value that `depth` names of the path lead to, and count them."""
+    cdef BlittableValue path = member_of(former, b"Path")
+    cdef BlittableValue step = element_of(&path, depth)
+    cdef BlittableValue inner
+    cdef Text name = Text(NULL, 0)
+    cdef uint32_t index = 0
+    cdef size_t count = 0
+    if value.type == BLITTABLE_ARRAY:
+        for index in range(blittable_count(value)):
+            inner = element_of(value, index)
+            count += hidden_values_append(output, former, &inner, depth)
+        return count
+    if value.type != BLITTABLE_OBJECT:
+        return 0
+    if depth + 1 == blittable_count(&path):
+        return hidden_value_append(output, value, &step, member_of(former, b"Name"))
+    blittable_string(&step, &name.data, &name.size)
+    if name.size != 1 or name.data[0] != c'*':
+        inner = property_named(value, &step)
+        return hidden_values_append(output, former, &inner, depth + 1)
+    while blittable_property(value, index, &name.data, &name.size, &inner) == OK:
+        count += hidden_values_append(output, former, &inner, depth + 1)
+        index += 1
+    return count
+
+
+cdef bint hidden_value_append(Output* output, const BlittableValue* holder, const BlittableValue* current_name,
+                              BlittableValue former_name) noexcept nogil:
+    """A null under the current name hides a value too, whereas one under the former name is no loss."""
+    cdef BlittableValue hidden = property_named(holder, &former_name)
+    if hidden.type <= BLITTABLE_NULL or property_named(holder, current_name).type == 0:
+        return False
+    json_write(output, &hidden)
+    output_byte(output, c',')
+    return True
+
+
+cdef BlittableValue property_named(const BlittableValue* holder, const BlittableValue* name) noexcept nogil:
+    """The result has the type 0 if there is no such property."""
+    cdef BlittableValue value = root_of(NULL, 0)
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    blittable_string(name, &text, &size)
+    blittable_get(holder, <const char*>text, size, &value)
+    return value

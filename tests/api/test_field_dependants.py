@@ -1,0 +1,96 @@
+"""The rename of a field takes its declared indexes along, and stops at anything else that would miss it."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+import pytest
+
+from pynori import Formerly, Migration, Rename
+from pynori.errors import MissedRename
+
+
+@dataclass
+class Page:
+    hits: Annotated[int, Formerly("visits")] = 0
+
+
+RENAME = [Migration("visits to hits", "Pages", Rename("visits", "hits"))]
+
+
+def subscribe(db, condition, collection="Pages"):
+    db.subscribe("busy", collection, condition).close()
+
+
+def schema_of(*names):
+    return {"type": "object", "properties": {name: {"type": "integer"} for name in names}}
+
+
+MISSING = {
+    "subscription": lambda db: subscribe(db, "visits > 5"),
+    "projection": lambda db: subscribe(db, "true select visits as hits"),
+    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({visits: page.visits}))"),
+    "index with a result of the new name": lambda db: db.put_index("Busy", "map('Pages', p => ({hits: p.visits}))"),
+    "C# index": lambda db: db.put_index("Busy", "from page in docs.Pages select new { hits = page.visits }"),
+    "index of all documents": lambda db: db.put_index("Busy", "from page in docs select new { page.visits }"),
+    "schema": lambda db: db.collection("Pages").set_schema(schema_of("visits")),
+}
+FOLLOWING = {
+    "subscription": lambda db: subscribe(db, "visits > 5 or hits > 5"),
+    "subscription of the class": lambda db: db.subscribe("busy", Page, "hits > 5").close(),
+    "subscription of another collection": lambda db: subscribe(db, "visits > 5", "Shops"),
+    "subscription of another field": lambda db: subscribe(db, "revisits > 5"),
+    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({visits: page.hits ?? page.visits}))"),
+    "schema": lambda db: db.collection("Pages").set_schema(schema_of("visits", "hits")),
+    "schema of the class": lambda db: db.collection(Page).set_schema(),
+}
+
+
+@pytest.fixture
+def pages(db):
+    pages = db.collection("Pages")
+    pages.put({"visits": 10}, id=1)
+    return pages
+
+
+@pytest.mark.parametrize("define", MISSING.values(), ids=MISSING)
+def test_a_rename_stops_at_what_uses_only_the_old_name(db, pages, define):
+    define(db)
+    for is_dry in (True, False):
+        with pytest.raises(MissedRename, match=r"the (subscription 'busy'|index 'Busy'|schema of 'Pages')"):
+            db.migrate(RENAME, dry_run=is_dry)
+    typed = db.collection(Page)
+    assert typed[1] == Page(10)
+    with pytest.raises(MissedRename):
+        typed.increment(1, hits=1)
+    with pytest.raises(MissedRename):
+        typed.put(Page(3))
+    assert list(pages) == [{"visits": 10}]
+
+
+@pytest.mark.parametrize("define", FOLLOWING.values(), ids=FOLLOWING)
+def test_a_rename_passes_what_follows_it(db, pages, define):
+    define(db)
+    db.collection(Page).put(Page(3), id=2)
+    db.migrate(RENAME)
+    assert (pages[1], pages[2]) == ({"hits": 10}, {"hits": 3})
+
+
+def test_a_refused_rename_runs_after_its_obstacle_is_gone(db, pages):
+    subscribe(db, "visits > 5")
+    with pytest.raises(MissedRename):
+        db.migrate(RENAME)
+    db.delete_subscription("busy")
+    db.migrate(RENAME)
+    assert pages[1] == {"hits": 10}
+
+
+def test_a_new_database_replays_a_rename_whose_old_name_is_in_use_again(db):
+    subscribe(db, "visits > 5")
+    db.migrate(RENAME)
+    assert [state.name for state in db.migrations() if state.finished] == ["visits to hits"]
+
+
+def test_a_declared_index_follows_a_rename(db):
+    db.collection("Pages", indexes=[("site", "-visits")]).put({"site": "a", "visits": 10})
+    db.migrate(RENAME)
+    assert list(db.catalog()["Pages"].indexes.values()) == [("site", "-hits")]
