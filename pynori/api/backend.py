@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
     from pynori.documents.catalog import Catalog, CatalogChange
+    from pynori.documents.classes import FieldRename
     from pynori.documents.collection_operations import Order, Progress
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
@@ -240,6 +241,9 @@ class Operations(Protocol):
 
     def collection_progress(self, id: str) -> Progress:
         """Wait a moment for the end of a rename or a drop, and return its progress."""
+
+    def check_field_rename(self, rename: FieldRename) -> None:
+        """Raise MissedRename if an index, a subscription, a task or a schema uses the old name of a field."""
 
     def unfinished_collection_orders(self) -> list[Order]:
         """Return the renames and drops that have not ended, among all that were begun before this call."""

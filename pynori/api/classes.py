@@ -11,6 +11,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -29,9 +30,10 @@ from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.models import ClassModel, Model, model_of
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.rule_readings import rule_as_read
+from pynori.api.unmarked_model import UnmarkedModel
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.classes import ClassRecord, FieldRename, distinct
-from pynori.errors import DatabaseClosed, InvalidArgument, MissedRename, OperationCanceled, PynoriError
+from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
 from pynori.runtime.threadsafe.cache import LruCache
 
 
@@ -55,6 +57,7 @@ class Classes:
         self._connected = weakref.ref(database)
         self._searches = searches
         self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
+        self._unmarked_models: LruCache[tuple[str, Model[Any]], UnmarkedModel[Any]] = LruCache(NAMES_CACHED)
         self.homes = Homes(self._has_documents)
 
     @property
@@ -73,7 +76,7 @@ class Classes:
                 raise InvalidArgument(
                     f"base= and subclasses= need a class that can have a mark, got {model.kind!r:.60}"
                 )
-            return model
+            return self._unmarked_model_in(model, collection) if isinstance(model, ClassModel) else model
         if base is not None and not _is_related(model, base):
             raise InvalidArgument(f"base must be the class or a relative of it, got {base!r:.60}")
         declared = _validate_subclasses(model, subclasses) if subclasses else ()
@@ -87,6 +90,19 @@ class Classes:
             for other in self._models_of(collection):
                 other.reset(base if _is_related(other, base) else None)
         return placed
+
+    def _unmarked_model_in(self, model: ClassModel[Any], collection: str) -> UnmarkedModel[Any]:
+        if (placed := self._unmarked_models.get((folded(collection), model))) is None:
+            placed = UnmarkedModel(model, partial(self._record_names, model, collection))
+            self._unmarked_models.put((folded(collection), model), placed)
+        return placed
+
+    def _record_names(self, model: Model[Any], collection: str) -> None:
+        """Do what `record_use` does for the former names of a class."""
+        require_thread()
+        record = self._look_up(collection)
+        self._refuse_unread_names(model, collection, record, owns_unmarked=True)
+        self._update(collection, record, lambda stored: with_former_names(stored, model, drops_others=False))
 
     def opened_for(self, value: object, collection: str) -> Any:
         """Return the class or union with which the program has opened a collection for an object, or else its class."""
@@ -106,8 +122,7 @@ class Classes:
         """Record what a use of a class declares, and return the record that holds for this program.
 
         Raises UnfitRule for a write of a class that gives a unique field another type or default than its rule has.
-        Raises InvalidArgument for a class that would miss the values of a renamed field, and for a write that an
-        index, a task or the like would miss.
+        Raises InvalidArgument for a class that would miss the values of a renamed field.
         """
         require_thread()
         entry = self._database.backend.catalog(model.name).entry(model.name)
@@ -118,18 +133,20 @@ class Classes:
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
         if not model.is_migrating:
-            self._refuse_unread_names(model, record)
-        record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored), use > Use.READ)
+            unmarked = find_unmarked(model, model.name, record, is_declared=model.declared_base is not None)
+            self._refuse_unread_names(model, model.name, record, unmarked.is_readable)
+        record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
         for other in self._models_of(model.name):
             record = _with_marks(record, other.companions)
         return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
 
-    def _refuse_unread_names(self, model: CollectionModel[Any], record: ClassRecord) -> None:
+    def _refuse_unread_names(
+        self, model: Model[Any], collection: str, record: ClassRecord, owns_unmarked: bool
+    ) -> None:
         if not record.former_names:
             return
-        unmarked = find_unmarked(model, model.name, record, is_declared=model.declared_base is not None)
-        for unread in find_unread_names(model, record, unmarked.is_readable):
-            if (id := self._searches.find_unread(self._database, model.name, unread)) is not None:
+        for unread in find_unread_names(model, record, owns_unmarked):
+            if (id := self._searches.find_unread(self._database, collection, unread)) is not None:
                 raise unread.refusal(id)
 
     def _wanted(self, model: CollectionModel[Any], use: Use, record: ClassRecord) -> ClassRecord:
@@ -175,7 +192,7 @@ class Classes:
                 f"'{model.name}' does not have the subclass {kind.__name__}, whose further fields would be stored too. "
                 f"Convert the object or, to keep them, pass subclasses=[{kind.__name__}] to db.collection()."
             )
-        self._update(model.name, record, lambda stored: _with_marks(stored, [kind]), is_for_write=True)
+        self._update(model.name, record, lambda stored: _with_marks(stored, [kind]))
 
     def _is_declared(self, model: CollectionModel[Any], subclass: Shape) -> bool:
         """A subclass needs no declaration if it has no further field, or if it implements an abstract class."""
@@ -189,38 +206,36 @@ class Classes:
         opened = self._models_of(model.name)
         return any(subclass.of in (*other.subclasses, *(shape.of for shape in other.shapes)) for other in opened)
 
-    def end_former_names(self, collection: str, rename: FieldRename) -> None:
-        """Forget the former names that a migration has renamed, unless a program has written the old one again."""
-        record = self._look_up(collection)
-        if record.after_rename(rename) == record:
-            return
-        if self._searches.find_unread(self._database, collection, UnreadName(rename.new, rename.old[-1])) is None:
-            self._update(collection, record, lambda stored: stored.after_rename(rename), is_for_write=True)
+    def follow_rename(self, rename: FieldRename) -> None:
+        """Move the former names that a migration concerns, and forget those on which no document depends any more."""
+
+        def change(record: ClassRecord) -> ClassRecord:
+            names = [former for former in record.former_names if not rename.concerns(former)]
+            for former in filter(rename.concerns, record.former_names):
+                for left in rename.names_after(former):
+                    if self._searches.find_unread(self._database, rename.collection, UnreadName(left)) is not None:
+                        names.append(left)
+            return replace(record, former_names=distinct(names))
+
+        self._update(rename.collection, self._look_up(rename.collection), change)
 
     def _look_up(self, collection: str) -> ClassRecord:
         return self._database.backend.catalog(collection).entry(collection).classes
 
     def _update(
-        self, collection: str, record: ClassRecord, change: Callable[[ClassRecord], ClassRecord], is_for_write: bool
+        self, collection: str, record: ClassRecord, change: Callable[[ClassRecord], ClassRecord]
     ) -> ClassRecord:
-        """Change the record if that is possible, and return it as it is stored.
-
-        If the database refuses a new former name, reads go on. A write would move a value, and raises InvalidArgument.
-        """
+        """Change the record if that is possible, and return it as it is stored."""
         for _ in range(limits.UPDATE_TRIES_MAX):  # Another program may change it first.
             if (wanted := change(record)) == record:
                 break
-            new_names = (former for former in wanted.former_names if former not in record.former_names)
-            renames = tuple(FieldRename(former.path_before, former.path) for former in new_names)
             try:
                 self._database.backend.change_catalog(
-                    CatalogChange(collection, classes=wanted, replaced_classes=record, renames=renames)
+                    CatalogChange(collection, classes=wanted, replaced_classes=record)
                 )
             except OperationCanceled:
                 raise
-            except PynoriError as error:  # as for a reader, in the folder of a stopped server, or without a majority
-                if is_for_write and isinstance(error, MissedRename):
-                    raise
+            except PynoriError:  # as for a reader, in the folder of a stopped server, or without a majority
                 break
             if (stored := self._look_up(collection)) == record:  # The node that was asked has not applied it yet.
                 return record

@@ -20,6 +20,9 @@ def has_mark(database: Connected, collection: str, marks: tuple[str, ...] | None
 def find_unread(database: Connected, collection: str, unread: UnreadName) -> str | None:
     """Return the id of a document in which a class would miss a value, if there is one."""
     documents = Collection(database, collection, DICTS)
-    outermost_name = unread.name if len(unread.path) == 1 else unread.path[0]
-    candidates = documents.where(documents.fields[outermost_name] != None)  # noqa: E711
+    path = unread.missed.path
+    outermost = documents.fields[path[0]]
+    candidates = documents.where()
+    if not unread.missed.repeats:
+        candidates = candidates.where(outermost == None if len(path) == 1 else outermost != None)  # noqa: E711
     return next((document.id for document in candidates if unread.is_in(document)), None)

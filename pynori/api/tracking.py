@@ -76,7 +76,6 @@ class Tracked:
         self._metadata_source = value if isinstance(value, Document) else None  # A later put may replace `value`.
         self._has_kept_expiry = False  # The last save may have stored another expiry than that of `metadata`.
         self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
-        self._stored_json = b""  # the version that was last read or saved
         self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
         self._parsed: Baseline | None = None
         self._layout: Layout | None = None  # of the object at the time of `_saved`
@@ -89,7 +88,7 @@ class Tracked:
 
     def _note_version(self, text: bytes, state: Members, layout: Layout | None) -> None:
         """Record that a state of the object corresponds to this stored JSON."""
-        self._stored_json = self._unparsed = text
+        self._unparsed = text
         self._saved = state
         self._layout = layout
         self._is_assigned = False
@@ -164,7 +163,6 @@ class Tracked:
             members = model.members(self.value) | {METADATA: carried}
             put = self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
             return self.collection.with_twin(put)
-        self.collection.model.prepare(writes=True)
         members = self._members()
         metadata = self._stored_metadata
         if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:

@@ -26,6 +26,7 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.router import RANGE_IS_BEYOND_END, Router
+from pynori.documents.classes import FieldRename
 from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress
 from pynori.documents.restore_points import RestorePoint, choose_named
 from pynori.documents.wire import SeriesArrays
@@ -129,6 +130,9 @@ class ServerOperations:
 
     def begin_collection_operation(self, order: Order) -> Progress:
         return msgspec.json.decode(_checked(self._send("POST", "/collections/operations", order)).body, type=Progress)
+
+    def check_field_rename(self, rename: FieldRename) -> None:
+        _checked(self._send("POST", "/catalog/check-rename", rename))
 
     def collection_progress(self, id: str) -> Progress:
         call = msgspec.structs.replace(self._call("GET", "/collections/operations", id=id), more_ms=WAIT_MS_MAX)

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pynori import limits
-from pynori.documents.classes import ClassRecord, FieldRename
+from pynori.documents.classes import ClassRecord
 from pynori.documents.edits import Tree
 from pynori.documents.finds import INDEX_COLUMNS_MAX, ColumnReading
 from pynori.documents.unique_rules import FormerNames, Path, UniqueRule
@@ -79,18 +79,12 @@ class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=
     removed: tuple[str, ...] = ()  # the names of rules and indexes to remove
     classes: ClassRecord | None = None  # to store, if the entry still has `replaced_classes`
     replaced_classes: ClassRecord = ClassRecord()
-    renames: tuple[FieldRename, ...] = ()  # The change is refused if an index, a task or the like would miss one.
 
     @property
     def is_only_of_classes(self) -> bool:
         """Whether any program that may write documents may make this change."""
         others = (self.rules, self.indexes, self.passed, self.failed, self.removed)
-        return (self.classes is not None or bool(self.renames)) and not any(others)
-
-    @property
-    def is_only_check(self) -> bool:
-        """Whether it has `renames`, and nothing to store."""
-        return self.is_only_of_classes and self.classes is None
+        return self.classes is not None and not any(others)
 
 
 class PastMigrations(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):

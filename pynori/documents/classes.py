@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import combinations, product
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +13,8 @@ from pynori.documents.collection_names import plural
 from pynori.documents.unique_rules import Path, UniqueRule
 from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
+
+ANY_KEY: Final = "*"
 
 
 class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -24,33 +26,55 @@ class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True
     ancestors: tuple[str, ...] = ()  # the names of the classes with fields from which it derives
 
 
-class FormerName(msgspec.Struct, frozen=True, rename="pascal"):
+class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """Says that a class reads the field at `path` from `name` in an object that lacks it."""
 
-    # A list on the way stands for its items, and "*" for the keys of a mapping.
+    # A list on the way stands for its items, and ANY_KEY for the keys of a mapping.
     path: Annotated[Path, msgspec.Meta(min_length=1)]
     name: str
+    repeats: tuple[str, ...] = ()  # A class within itself puts any number of these names between those of the path.
 
     @property
     def path_before(self) -> Path:
         return *self.path[:-1], self.name
 
+    @property
+    def migration(self) -> str:
+        """What renames the field in all documents, for a message."""
+        if self.repeats or ANY_KEY in self.path:
+            return "a function"
+        return f"Rename({'.'.join(self.path_before)!r}, {'.'.join(self.path)!r})"
+
     def for_writer(self) -> dict[str, Any]:
         """Return it as the writer reads and stores it (`ext/pynori_core/writer/former_names.pyx`)."""
-        old_path = ".".join(self.path_before)
-        new_path = ".".join(self.path)
         refusal = (
-            f"would have both '{new_path}' and its former name '{old_path}', which hides a value. Use Formerly, or "
-            f"migrate with Rename({old_path!r}, {new_path!r})."
+            f"would have both '{'.'.join(self.path)}' and its former name '{self.name}', which hides a value. "
+            f"Use Formerly, or migrate with {self.migration}."
         )
-        return {"Path": self.path, "Name": self.name, "Refusal": refusal}
+        return {"Path": self.path, "Name": self.name, "Repeats": self.repeats, "Refusal": refusal}
 
 
 class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
-    """Says that values are about to move from one path of a collection's documents to another."""
+    """Says that a migration moves the values at one path of a collection's documents to another."""
 
+    collection: str
     old: Annotated[Path, msgspec.Meta(min_length=1)]
     new: Annotated[Path, msgspec.Meta(min_length=1)]
+
+    def path_after(self, path: Path) -> Path:
+        """Return where the value at a path is afterwards."""
+        return self.new + path[len(self.old) :] if path[: len(self.old)] == self.old else path
+
+    def names_after(self, former: FormerName) -> list[FormerName]:
+        """Return what may be left of a former name that the rename `concerns`, if documents depend on it."""
+        if {former.path, former.path_before} == {self.old, self.new}:
+            return [FormerName(self.new, self.old[-1], former.repeats)]
+        moved_path = self.path_after(former.path)
+        stays_beside = moved_path[:-1] == self.path_after(former.path_before)[:-1]
+        return [former, replace(former, path=moved_path)] if moved_path != former.path and stays_beside else [former]
+
+    def concerns(self, former: FormerName) -> bool:
+        return self.path_after(former.path) != former.path or former.path_before == self.old
 
 
 class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -73,17 +97,11 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     def exclusive_names(self) -> tuple[FormerName, ...]:
         """The pairs of names of which an object may have only one. Two former names of a field are such a pair."""
         siblings = (
-            FormerName(newer.path_before, older.name)
+            FormerName(newer.path_before, older.name, newer.repeats)
             for newer, older in combinations(self.former_names, 2)
             if newer.path == older.path
         )
         return distinct((*self.former_names, *siblings))
-
-    def after_rename(self, rename: FieldRename) -> ClassRecord:
-        """Return the record without the former names that a finished rename has made needless."""
-        paths = {rename.old, rename.new}
-        kept = (former for former in self.former_names if {former.path, former.path_before} != paths)
-        return replace(self, former_names=tuple(kept))
 
     def merged(self, other: ClassRecord, collection: str) -> ClassRecord:
         """Return what holds after the documents of `other` have joined the collection.

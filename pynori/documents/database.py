@@ -632,11 +632,12 @@ class Database:
         """
         self._writer.enforce_unique(encode_rules(rules, suspension, is_shard, former_names))
         self.unique_rules = tuple(rules)
-        self._ruled_collections = CollectionFilter({key_of(rule.collection) for rule in rules})
+        ruled_names = {*(rule.collection for rule in rules), *(former_names or ())}
+        self._ruled_collections = CollectionFilter(set(map(key_of, ruled_names)))
 
     def has_ruled_put(self, batch: Batch) -> bool:
-        """Return whether a batch puts a document into a collection that has a unique rule."""
-        return bool(self.unique_rules) and self._ruled_collections.size_bytes(batch) > 0
+        """Return whether a batch puts a document into a collection that has a unique rule or former names."""
+        return self._ruled_collections.size_bytes(batch) > 0
 
     @with_our_errors
     def compress_by(self, rule: bytes) -> None:

@@ -44,6 +44,7 @@ from pynori.errors import (
     ConcurrencyError,
     Conflict,
     DuplicateValue,
+    HiddenValue,
     LimitExceeded,
     OperationFailed,
     PreconditionFailed,
@@ -252,7 +253,7 @@ class _Revert:
             )
             await self._database.submit(batch)
             self._tally.changed += count
-        except (Conflict, SchemaViolation, LimitExceeded) as error:
+        except (Conflict, SchemaViolation, HiddenValue, LimitExceeded) as error:
             if not handovers.will_retry(error.document_id if isinstance(error, DuplicateValue) else ""):
                 self._warn(heads[0], error.message)
 
@@ -283,7 +284,7 @@ class _Revert:
         try:
             if await self._database.submit(batch):
                 self._tally.changed += 1
-        except (Conflict, SchemaViolation) as error:
+        except (Conflict, SchemaViolation, HiddenValue) as error:
             if isinstance(error, DuplicateValue) and len(self.postponed) < limits.HANDOVER_ITEMS_MAX:
                 self.postponed[key_of(newest.id)] = newest
                 self.postponed_bytes += size_bytes

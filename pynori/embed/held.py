@@ -645,10 +645,6 @@ class Held(Backend):
         return (self._record_at_open.catalog if parts is None else parts.catalog).only(collection)
 
     def change_catalog(self, change: CatalogChange) -> None:
-        if change.renames:
-            self.operations.refuse_missed_renames(change)
-        if change.is_only_check:
-            return
         if change.is_only_of_classes:  # The first put of a class does not start the parts.
             with self._loading:
                 self._check_open()

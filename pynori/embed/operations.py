@@ -32,6 +32,7 @@ from pynori_core.documents import (
 
 from pynori import limits
 from pynori.api.options import Options
+from pynori.documents.classes import FieldRename
 from pynori.embed.folder_files import PROBE
 from pynori.embed.store import MEMORY
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
@@ -39,7 +40,6 @@ from pynori.letters import to_lower
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
-    from pynori.documents.catalog import CatalogChange
     from pynori.documents.collection_operations import Order, Progress
     from pynori.documents.kinds import ExtensionCommand
     from pynori.documents.wire import SeriesArrays
@@ -127,12 +127,11 @@ class HeldOperations:
 
         return unfinished_orders({FIELD: self.configuration(FIELD)})
 
-    def refuse_missed_renames(self, change: CatalogChange) -> None:
-        """Raise InvalidArgument if an index, a subscription or a schema would miss one of the `renames` of a change."""
+    def check_field_rename(self, rename: FieldRename | dict[str, Any]) -> None:
         part = self.start_collection_operations()
 
         async def check() -> None:
-            part.refuse_missed_renames(change)
+            part.check_field_rename(msgspec.convert(rename, FieldRename))
 
         self._held.parts().on_loop(check)
 

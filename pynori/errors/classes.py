@@ -55,9 +55,15 @@ class WrongKey(InvalidArgument):
 
 
 class MissedRename(InvalidArgument):
-    """An index, a subscription, a task or a schema uses only the old name of a field that is to be renamed."""
+    """An index, a subscription, a task or a schema uses the old name of a field that a migration renames."""
 
     code = "missed_rename"
+
+
+class HiddenValue(InvalidArgument):
+    """A write would give a document both the current and a former name of a field."""
+
+    code = "hidden_value"
 
 
 class KeyCollision(InvalidArgument):

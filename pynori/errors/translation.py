@@ -24,6 +24,7 @@ from pynori.errors.classes import (
     DocumentDoesNotExist,
     DuplicateValue,
     ExpressionFailed,
+    HiddenValue,
     InternalError,
     InvalidArgument,
     InvalidJson,
@@ -80,6 +81,7 @@ REFUSALS: dict[int, type[PynoriError]] = {
     13: OperationFailed,
     21: ShardMoved,
     30: KeyCollision,
+    31: HiddenValue,
 }
 
 

@@ -301,6 +301,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/catalog", catalog.get, READ),
     whole("POST", "/databases/{db}/catalog/classes", catalog.change_classes, WRITE),
+    whole("POST", "/databases/{db}/catalog/check-rename", catalog.check_field_rename, WRITE),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),
     Route("GET", "/databases/{db}/changes/page", items.changes, READ),
     Route("POST", "/databases/{db}/changes/page", items.changes_after_long_position, READ),

@@ -28,7 +28,9 @@ def schema_of(*names):
 MISSING = {
     "subscription": lambda db: subscribe(db, "visits > 5"),
     "projection": lambda db: subscribe(db, "true select visits as hits"),
-    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({visits: page.visits}))"),
+    "string": lambda db: subscribe(db, "visits > 5 and title != 'hits' and site.hits > 0"),
+    "one clause": lambda db: subscribe(db, "visits > 5 or hits > 5 select visits"),
+    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({v: page.visits, h: page.cache?.hits}))"),
     "index with a result of the new name": lambda db: db.put_index("Busy", "map('Pages', p => ({hits: p.visits}))"),
     "C# index": lambda db: db.put_index("Busy", "from page in docs.Pages select new { hits = page.visits }"),
     "index of all documents": lambda db: db.put_index("Busy", "from page in docs select new { page.visits }"),
@@ -38,8 +40,8 @@ FOLLOWING = {
     "subscription": lambda db: subscribe(db, "visits > 5 or hits > 5"),
     "subscription of the class": lambda db: db.subscribe("busy", Page, "hits > 5").close(),
     "subscription of another collection": lambda db: subscribe(db, "visits > 5", "Shops"),
-    "subscription of another field": lambda db: subscribe(db, "revisits > 5"),
-    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({visits: page.hits ?? page.visits}))"),
+    "subscription of another field": lambda db: subscribe(db, "revisits > 5 and site.visits > 0"),
+    "index": lambda db: db.put_index("Busy", "map('Pages', page => ({hits: page.hits}))"),
     "schema": lambda db: db.collection("Pages").set_schema(schema_of("visits", "hits")),
     "schema of the class": lambda db: db.collection(Page).set_schema(),
 }
@@ -58,12 +60,6 @@ def test_a_rename_stops_at_what_uses_only_the_old_name(db, pages, define):
     for is_dry in (True, False):
         with pytest.raises(MissedRename, match=r"the (subscription 'busy'|index 'Busy'|schema of 'Pages')"):
             db.migrate(RENAME, dry_run=is_dry)
-    typed = db.collection(Page)
-    assert typed[1] == Page(10)
-    with pytest.raises(MissedRename):
-        typed.increment(1, hits=1)
-    with pytest.raises(MissedRename):
-        typed.put(Page(3))
     assert list(pages) == [{"visits": 10}]
 
 
@@ -73,6 +69,15 @@ def test_a_rename_passes_what_follows_it(db, pages, define):
     db.collection(Page).put(Page(3), id=2)
     db.migrate(RENAME)
     assert (pages[1], pages[2]) == ({"hits": 10}, {"hits": 3})
+
+
+def test_a_keyword_of_a_schema_is_not_a_field(db, pages):
+    pages.set_schema(schema_of("visits"))
+    with pytest.raises(MissedRename):
+        db.migrate([Migration("to a keyword", pages, Rename("visits", "type"))])
+    pages.update(1, type="home")
+    db.migrate([Migration("from a keyword", pages, Rename("type", "kind"))])
+    assert pages[1] == {"visits": 10, "kind": "home"}
 
 
 def test_a_refused_rename_runs_after_its_obstacle_is_gone(db, pages):

@@ -1,13 +1,18 @@
 """No write hides the value that a document has under a former name of a field, and no class overlooks it."""
 
+import warnings
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, TypedDict
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
+import msgspec
 import pytest
 
 import pynori
 from pynori import Formerly, Migration, Rename
-from pynori.errors import DuplicateValue, InvalidArgument
+from pynori.errors import DuplicateValue, HiddenValue, InvalidArgument
+from tests.waiting import wait_until
 
 
 @dataclass
@@ -244,3 +249,128 @@ def test_a_sibling_keeps_a_field_with_the_former_name(db):
     users.put(Partner("bob", 1, 2), id=2)
     users.put(Partner("bob", 3, 4), id=2)
     assert users[2] == Partner("bob", 3, 4)
+
+
+@dataclass
+class Comment:
+    text: Annotated[str, Formerly("body")] = ""
+    replies: list[Comment] = field(default_factory=list)
+
+
+@dataclass
+class LaterComment:
+    text: str = ""
+    replies: list[LaterComment] = field(default_factory=list)
+
+
+def test_a_former_name_holds_at_each_depth_of_a_class_within_itself(db):
+    comments = db.collection("Comments")
+    comments.put({"body": "a", "replies": [{"text": "b", "replies": [{"body": "c"}]}], "quote": {"body": "d"}}, id=1)
+    assert db.collection(Comment)[1].text == "a"
+    db.migrate([Migration("body to text", comments, Rename("body", "text"))])
+    with pytest.raises(HiddenValue, match="migrate with a function"):
+        comments.update(1, lambda comment: comment["replies"][0]["replies"][0].update(text=""))
+    with pytest.raises(InvalidArgument, match="which the class does not read"):
+        db.collection(LaterComment, "Comments").get(1)
+    comments.update(1, lambda comment: comment["quote"].update(text="Not of the class"))
+    comments.update(1, lambda comment: comment["replies"][0].update(replies=[{"text": "c"}]))
+    assert db.collection(LaterComment, "Comments")[1].replies[0].replies[0].text == "c"
+
+
+@dataclass
+class Article:
+    body: Annotated[Section, Formerly("text")]
+
+
+@pytest.mark.parametrize("outer_name", ["text", "body"])
+def test_a_former_name_holds_within_a_renamed_field(db, outer_name):
+    @dataclass
+    class Part:
+        words: int = 0
+
+    @dataclass
+    class Later:
+        body: Annotated[Part, Formerly("text")]
+
+    articles = db.collection("Articles")
+    articles.put({"text": {"length": 7}}, id=1)
+    assert db.collection(Article)[1].body.words == 7
+    if outer_name == "body":
+        db.migrate([Migration("text to body", articles, Rename("text", "body"))])
+    with pytest.raises(HiddenValue):
+        articles.update(1, {f"{outer_name}.words": 0})
+    with pytest.raises(InvalidArgument, match="which the class does not read"):
+        db.collection(Later, "Articles").get(1)
+
+
+def test_a_former_name_follows_the_rename_of_its_field(db):
+    @dataclass
+    class Later:
+        views: int = 0
+
+    pages = db.collection("Pages")
+    pages.put_many([{"visits": 10}, {"hits": 1}])
+    assert db.collection(Page).where().count() == 2
+    db.migrate([Migration("hits to views", pages, Rename("hits", "views"))])
+    with pytest.raises(InvalidArgument, match=r"Rename\('visits', 'views'\)"):
+        db.collection(Later, "Pages").where().count()
+
+
+class PageDict(TypedDict):
+    hits: Annotated[int, Formerly("visits")]
+
+
+class PageStruct(msgspec.Struct, tag="page"):
+    hits: Annotated[int, Formerly("visits")] = 0
+
+
+class LaterStruct(msgspec.Struct, tag="page"):
+    hits: int = 0
+
+
+@pytest.mark.parametrize("kind", [PageDict, PageStruct])
+def test_a_class_without_a_mark_records_its_former_names(db, kind):
+    pages = db.collection("Pages")
+    pages.put({"type": "page", "visits": 10}, id=1)
+    assert db.collection(kind, "Pages").get(1) is not None
+    with pytest.raises(HiddenValue):
+        pages.increment(1, hits=1)
+    with pytest.raises(InvalidArgument, match="which the class does not read"):
+        db.collection(LaterStruct, "Pages").get(1)
+
+
+def test_a_null_under_a_former_name_is_not_taken_for_the_default(db):
+    db.collection("Pages").put({"visits": None}, id=1)
+    db.collection(Page).put(Page(), id=2)
+    with pytest.raises(InvalidArgument, match="which the class does not read"):
+        db.collection(Renamed, "Pages").get(1)
+
+
+def test_a_cluster_wide_batch_hides_no_value(url):
+    with pynori.open(url) as db:
+        db.collection("Pages").put({"visits": 10}, id=1)
+        assert db.collection(Page)[1].hits == 10
+        document = {"visits": 10, "hits": 1, "@metadata": {"@collection": "Pages"}}
+        commands = [{"Type": "PUT", "Id": "pages/1", "Document": document}]
+        with pytest.raises(HTTPError) as refusal:
+            post(url, "bulk_docs", {"TransactionMode": "ClusterWide", "Commands": commands})
+        assert b"its former name" in refusal.value.read()
+        assert db.get("pages/1") == {"visits": 10}
+
+
+def test_a_revert_goes_on_after_a_version_with_a_hidden_value(url):
+    with pynori.open(url) as db:
+        post(url, "admin/revisions/config", {"Default": {"Disabled": False}})
+        pages = db.collection("Pages")
+        pages.put_many([{"visits": 10, "hits": 1}, *({"visits": 10} for _ in range(300))])
+        typed = db.collection(Page)
+        time = db.get(typed.put(Page(5))).last_modified
+        with warnings.catch_warnings(action="ignore"):
+            typed.where().update(hits=0)
+        post(url, "revisions/revert", {"Time": time, "WindowInSec": 3_600})
+        wait_until(lambda: pages.where(pages.fields.visits == 10).count() == 300)
+
+
+def post(url, path, body):
+    server_url, _, name = url.rpartition("/")
+    urlopen(f"{server_url}/databases/{name}/{path}", msgspec.json.encode(body)).close()

@@ -126,6 +126,7 @@ def unique_values_and_edits(caller):
     (owner,) = caller.get("docs", id=id)["Results"]
     assert owner["Count"] == 2
     caller.call("POST", "catalog/classes", {"Collection": "Logins", "Classes": {}})
+    caller.call("POST", "catalog/check-rename", {"Collection": "Logins", "Old": ["Nick"], "New": ["Alias"]})
     return stable([owner, caller.get("catalog")])
 
 

@@ -83,6 +83,7 @@ cdef dict REFUSAL_NAMES = {
     REFUSAL_UNBUILT: "unbuilt",
     REFUSAL_UNKNOWN_RULE: "unknown_rule",
     REFUSAL_SPELLING: "spelling",
+    REFUSAL_HIDDEN: "hidden",
 }
 
 
@@ -100,7 +101,7 @@ cdef object user_exception(const UserTxn* user):
         exception.unique_refusal = user.results.data[:user.results.size]
     elif is_claim_refusal(&user.failure):
         claim_refusal_describe(exception, user.failure.detail.offset, &user.results)
-    elif is_edit_refusal(&user.failure) or is_rule_refusal(&user.failure):
+    elif is_edit_refusal(&user.failure) or is_rule_refusal(&user.failure) or is_hidden_refusal(&user.failure):
         exception.refusal = user.failure.detail.offset
     return exception
 

@@ -4,13 +4,14 @@ A class reads a renamed field from its former name only in an object that lacks 
 has a *hidden* value, which the class ignores, and drops at its next write. An increment of the missing current name
 would be enough for that.
 
-**Invariant:** a write of a client gives a stored document no further hidden value, and changes none that it has. Values
+**Invariant:** a write of a client leaves the hidden values of a stored document as they are, or leaves fewer. Values
 that were hidden before the name was recorded thus stay until a migration chooses.
 
 The former names are among the unique rules, under the empty key (pynori/documents/TABLES.md).
 """
 
 from libc.stdint cimport uint8_t, uint32_t
+from libc.string cimport memcmp
 
 from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_byte, output_clear
 from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text
@@ -18,6 +19,13 @@ from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BlittableValue, blittable_count, blittable_get,
     blittable_property, blittable_string, json_write,
 )
+
+cdef enum:
+    REFUSAL_HIDDEN = 31                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
+
+
+cdef inline bint is_hidden_refusal(const CommandFailure* failure) noexcept nogil:
+    return failure.code == E_INVALID and failure.detail.offset == REFUSAL_HIDDEN
 
 
 cdef int check_former_names(Writer* writer, const Command* command, Subject* subject,
@@ -63,6 +71,7 @@ cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValu
     blittable_string(&refusal, &text.data, &text.size)
     error_set(&failure.detail, E_INVALID, b"document '%.*s' %.*s", shown_size(subject.id, subject.id_size), subject.id,
               <int>text.size, text.data)
+    failure.detail.offset = REFUSAL_HIDDEN
     return E_INVALID
 
 
@@ -70,7 +79,9 @@ cdef size_t hidden_values_append(Output* output, const BlittableValue* former, c
                                  uint32_t depth) noexcept nogil:
     """Write the JSON of the hidden values within a value that `depth` names of the path lead to, and count them."""
     cdef BlittableValue path = member_of(former, b"Path")
+    cdef BlittableValue repeats = member_of(former, b"Repeats")
     cdef BlittableValue step = element_of(&path, depth)
+    cdef bint is_holder = depth + 1 == blittable_count(&path)
     cdef BlittableValue inner
     cdef Text name = Text(NULL, 0)
     cdef uint32_t index = 0
@@ -82,16 +93,36 @@ cdef size_t hidden_values_append(Output* output, const BlittableValue* former, c
         return count
     if value.type != BLITTABLE_OBJECT:
         return 0
-    if depth + 1 == blittable_count(&path):
-        return hidden_value_append(output, value, &step, member_of(former, b"Name"))
-    blittable_string(&step, &name.data, &name.size)
-    if name.size != 1 or name.data[0] != c'*':
-        inner = property_named(value, &step)
-        return hidden_values_append(output, former, &inner, depth + 1)
+    if is_holder:
+        count = hidden_value_append(output, value, &step, member_of(former, b"Name"))
+    if is_holder and blittable_count(&repeats) == 0:
+        return count
     while blittable_property(value, index, &name.data, &name.size, &inner) == OK:
-        count += hidden_values_append(output, former, &inner, depth + 1)
+        if not is_holder and is_step_to(&step, name):
+            count += hidden_values_append(output, former, &inner, depth + 1)
+        elif has_step_to(&repeats, name):
+            count += hidden_values_append(output, former, &inner, depth)
         index += 1
     return count
+
+
+cdef bint is_step_to(const BlittableValue* step, Text name) noexcept nogil:
+    """Return whether a name of a path stands for a property. An asterisk stands for any."""
+    cdef Text text = Text(NULL, 0)
+    blittable_string(step, &text.data, &text.size)
+    if text.size == 1 and text.data[0] == c'*':
+        return True
+    return text.size == name.size and (name.size == 0 or not memcmp(text.data, name.data, name.size))
+
+
+cdef bint has_step_to(const BlittableValue* steps, Text name) noexcept nogil:
+    cdef BlittableValue step
+    cdef uint32_t index
+    for index in range(blittable_count(steps)):
+        step = element_of(steps, index)
+        if is_step_to(&step, name):
+            return True
+    return False
 
 
 cdef bint hidden_value_append(Output* output, const BlittableValue* holder, const BlittableValue* current_name,

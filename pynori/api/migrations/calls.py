@@ -21,6 +21,7 @@ from pynori.api.migrations.rename_check import check_rename
 from pynori.api.migrations.rename_dependants import refuse_dependants
 from pynori.api.migrations.runner import Runner
 from pynori.api.names import folded
+from pynori.api.unmarked_model import UnmarkedModel
 from pynori.documents.collection_names import plural, record_id
 from pynori.errors import Forbidden, InvalidArgument, PynoriError
 
@@ -107,7 +108,7 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     if not record.finished:
         check_collection(backend, migration)
         _check_unfinished_rename(documents.database, migration, [])
-    if isinstance(documents.model, CollectionModel):
+    if isinstance(documents.model, CollectionModel | UnmarkedModel):
         documents = Documents(documents.database, documents.name, documents.model.for_migration())
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()

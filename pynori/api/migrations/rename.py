@@ -12,6 +12,7 @@ from typing import Any, Literal
 from pynori.api.document import METADATA
 from pynori.api.querying.fields import Field
 from pynori.api.values import to_json
+from pynori.documents.classes import FieldRename
 from pynori.documents.unique_rules import Path
 from pynori.errors import AlreadyExists, InvalidArgument
 
@@ -47,9 +48,9 @@ class Rename:
     def __call__(self, document: dict[str, Any]) -> None:
         self._descend(document, 0)
 
-    def path_after(self, path: Path) -> Path:
-        """Return where the value at a path is afterwards."""
-        return self.new + path[len(self.old) :] if path[: len(self.old)] == self.old else path
+    def _in_collection(self, collection: str) -> FieldRename:
+        """Return it as the database knows it."""
+        return FieldRename(collection, self.old, self.new)
 
     def _descend(self, value: Any, depth: int) -> None:
         """Follow the names that both paths share."""

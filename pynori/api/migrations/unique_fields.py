@@ -21,7 +21,7 @@ from pynori.errors import InvalidArgument, PynoriError
 def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[UniqueRule]:
     """Yield each rule of a renamed field under its new name."""
     for rule in rules:
-        moved = {path: rename.path_after(path) for path in rule.paths}
+        moved = {path: rename._in_collection(rule.collection).path_after(path) for path in rule.paths}
         if tuple(moved.values()) != rule.paths:
             yield rule.renamed(moved)
 

@@ -8,6 +8,7 @@ RULES: Rules = {
     "DELETE /admin/analyzers": DEFINITION,
     "PUT /admin/analyzers": DEFINITION,
     "POST /admin/catalog": DEFINITION,
+    "POST /catalog/check-rename": ANY_SHARD,
     "POST /catalog/classes": DEFINITION,
     "PUT /admin/configuration/client": DEFINITION,
     "PUT /admin/configuration/settings": DEFINITION,

@@ -26,8 +26,8 @@ class Language(Enum):
     """That of a definition."""
 
     RQL = auto()
-    CODE = auto()  # C# or JavaScript
-    JSON = auto()
+    SCRIPT = auto()  # C#, JavaScript, or anything else that is not parsed
+    SCHEMA = auto()
 
 
 class Dependant(NamedTuple):
@@ -37,7 +37,7 @@ class Dependant(NamedTuple):
     reads: Sequence[str] = ()
     writes: Sequence[str] = ()
     source: str = ""  # the part of the definition that names fields
-    language: Language = Language.CODE
+    language: Language = Language.SCRIPT
 
 
 def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:

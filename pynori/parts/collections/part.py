@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pynori import errors, limits
-from pynori.documents.catalog import CatalogChange
+from pynori.documents.classes import FieldRename
 from pynori.documents.collection_operations import (
     FIELD,
     WAIT_MS_MAX,
@@ -107,12 +107,10 @@ class CollectionOperations(Part):
 
     # ---- for callers
 
-    def refuse_missed_renames(self, change: CatalogChange) -> None:
-        """Raise InvalidArgument if an index, a task or the like would miss one of the `renames` of a change."""
-        for rename in change.renames:
-            indexes = list_index_dependants(self._site.indexes.all(), change.collection)
-            dependants = [*indexes, *self._site.dependants(), *list_schemas(self._site.record())]
-            refuse_missed_rename(change.collection, rename, dependants)
+    def check_field_rename(self, rename: FieldRename) -> None:
+        """Raise MissedRename if an index, a subscription, a task or a schema uses the old name."""
+        indexes = list_index_dependants(self._site.indexes.all(), rename.collection)
+        refuse_missed_rename(rename, [*indexes, *self._site.dependants(), *list_schemas(self._site.record())])
 
     async def begin(self, order: Order, is_by_admin: bool) -> Progress:
         """Store an order, unless it is stored already or has to wait for another one. Return the progress of either."""

@@ -12,7 +12,7 @@ import msgspec
 
 from pynori.cluster.model.stored_json import as_list
 from pynori.cluster.state import ClusterState
-from pynori.parts.collections.dependants import ALL_DOCUMENTS, Dependant, Language, subscription_dependants
+from pynori.parts.collections.dependants import ALL_DOCUMENTS, Dependant, subscription_dependants
 from pynori.server.tasks.etl.kinds import CDC_SINK, etl_tasks
 from pynori.subscriptions.definitions import Store
 
@@ -24,9 +24,7 @@ def list_dependants(state: ClusterState, name: str, subscriptions: Store) -> Ite
         if kind is CDC_SINK:
             for table in _objects_in(task.stored.get("Tables")):
                 mapping = msgspec.json.encode(table).decode()
-                yield Dependant(
-                    title, writes=[str(table.get("CollectionName"))], source=mapping, language=Language.JSON
-                )
+                yield Dependant(title, writes=[str(table.get("CollectionName"))], source=mapping)
         else:
             for script in _objects_in(task.stored.get("Transforms")):
                 collections = [ALL_DOCUMENTS] if script.get("ApplyToAllDocuments") else script.get("Collections")
