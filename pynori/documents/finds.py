@@ -27,6 +27,7 @@ from pynori.documents.edits import Tree
 FIND_FUNCTION: Final = "pynori.find"
 ALL_MATCHES: Final = 2**31 - 1  # as the size of a page
 UNCOUNTED: Final = 2**40  # A total of at least this says that the matches have not been counted.
+DOUBTED: Final = 2**52  # Each shard adds this to the total of a page that has an uncertain result.
 BRANCHES_MAX: Final = 16
 TESTS_MAX: Final = 16  # of one branch
 ORDER_COLUMNS_MAX: Final = 32

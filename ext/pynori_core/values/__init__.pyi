@@ -52,6 +52,11 @@ class Find:
         """Do a bounded amount of work, and return whether to call this again."""
     def ids(self) -> list[str]:
         """Return the ids of the results of a finished find, in order."""
+    @property
+    def row_count(self) -> int:
+        """The number of results of a finished find."""
+    def documents(self, skip: int = 0) -> list[StoredDocument]:
+        """Return the results themselves, without the first `skip`."""
     def sort_keys(self) -> list[bytes]:
         """Return a key for each of those, by which the results of several shards are merged."""
 

@@ -13,8 +13,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.conditions cimport root_of
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ITEM_DOCUMENT, DocumentSnapshot, Item, Snapshot, Text, collection_find, identifier_key,
-    item_decode_head, item_expand, snapshot_exception, snapshot_find, snapshot_view, tables_set,
+    FORM_FULL, ID_KEY_SIZE_MAX, ITEM_DOCUMENT, DocumentSnapshot, Item, Snapshot, Text, collection_find, identifier_key,
+    item_decode_head, item_expand, snapshot_exception, snapshot_find, snapshot_view, stored_document, tables_set,
 )
 from pynori_core.encoding cimport BlittableValue, document_view
 from pynori_core.storage cimport LeafEntry, PageHeader
@@ -26,6 +26,7 @@ cdef enum:
     PLAN_MEMORY_BYTES_MAX = 67108864
 
 cdef uint64_t UNCOUNTED_TOTAL = <uint64_t>1 << 40  # as in `pynori/documents/finds.py`
+cdef uint64_t DOUBTED_TOTAL = <uint64_t>1 << 52    # the same
 
 
 cdef int finder_begin(Finder* finder, Snapshot* view, Text collection_key, const BlittableValue* plan) noexcept nogil:
@@ -89,6 +90,8 @@ cdef int finder_finish(Finder* finder) noexcept nogil:
         finder.total = finder.match_count
     else:
         finder.total = UNCOUNTED_TOTAL
+    if finder.plan.mode == FIND_PAGE and uncertain_count:
+        finder.total += DOUBTED_TOTAL
     return code
 
 
@@ -353,6 +356,28 @@ cdef class Find:
         finally:
             self.snapshot.leave()
         return ids
+
+    def documents(self, size_t skip=0):
+        cdef list documents = []
+        cdef size_t position
+        cdef Item item
+        cdef int code
+        if not self.is_finished:
+            raise ValueError("the find has not finished")
+        self.snapshot.enter()
+        try:
+            for position in range(skip, finder_row_count(&self.finder)):
+                code = finder_row(&self.finder, position, &item)
+                if code != OK:
+                    raise snapshot_exception(&self.view, code)
+                documents.append(stored_document(self.snapshot.store, &self.view, &item, FORM_FULL))
+        finally:
+            self.snapshot.leave()
+        return documents
+
+    @property
+    def row_count(self):
+        return finder_row_count(&self.finder)
 
     def sort_keys(self):
         cdef size_t unsortable_count = key_list_count(&self.finder.page.unsortable)

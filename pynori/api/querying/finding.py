@@ -23,7 +23,7 @@ from pynori.api.querying.rql import ALWAYS, Clause
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.results import Answer
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
-from pynori.documents.finds import ALL_MATCHES, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
+from pynori.documents.finds import ALL_MATCHES, DOUBTED, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
 
 # Candidates after a page. If there are more, its total is counted when it is used.
 COUNTED_WITH_PAGE_MAX: Final = 1_024
@@ -109,7 +109,7 @@ class Finding[T]:
         take = end
         while True:
             rows = matching.found_rows(Lookup(self._clause(FindMode.PAGE, take, count_max)))
-            total = matching.answer.total_results
+            total = matching.answer.total_results % DOUBTED
             matches = matching.matches_among(rows)
             rejected_count = len(rows) - len(matches)
             # Each shard returns a page, so one of them may have lost all the rejected rows.
