@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
@@ -79,9 +78,8 @@ def declare(database: Connected, declaration: Declaration | FormerNames) -> None
         if is_new:  # A running program may already write a later name of its field.
             for successor in entry.classes.successors_of(declaration):
                 entry = _store_successor(database, successor, entry)
-    elif entry.rules:  # An upsert of a dict learns from the record which of their other names still mean the field.
-        with suppress(InvalidArgument):  # The first call through the class raises it.
-            declaration.model.prepare()
+    else:
+        database.classes.record_former_names(declaration.model, collection, entry.classes)
     _follow_renames(database, collection, entry)
 
 

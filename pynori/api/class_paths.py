@@ -1,4 +1,4 @@
-"""`ClassPaths`, which says where in a document the objects of each nested class may be stored.
+"""Lists the fields of a class and of those within it, with the places in a document at which each may be stored.
 
 A path is as in `FormerName`. A renamed field leads to its objects under each of its names. A class within itself is not
 entered again. The names that lead back to it are its *repeats*.
@@ -8,20 +8,29 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_args
 
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import stored_options
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import Shape
-from pynori.documents.classes import ANY_KEY, distinct
+from pynori.documents.classes import ANY_KEY, CLASS, FormerName, distinct
 from pynori.documents.unique_rules import Path
 
 _PATH_COUNT_MAX: Final = 10_000  # Classes that refer to each other have exponentially many paths.
 
 
+class ClassField(NamedTuple):
+    """A field of one class at one path."""
+
+    current: FormerName  # says where it is and which objects have it. Its `name` is the present one.
+    former_names: tuple[str, ...]
+    names_in_class: frozenset[str]  # the present names of all fields of its class
+
+
 class _Class(NamedTuple):
+    path: Path
     shape: Shape
     is_declared: bool  # It is not a subclass of the one in the annotation.
 
@@ -32,12 +41,11 @@ class _Visit(NamedTuple):
     outer: tuple[tuple[Any, Path], ...]  # the annotations on the way, each with its path
 
 
-class ClassPaths:
-    """The classes and fields at each path of one annotation, shallow ones first. Immutable."""
+class _Walk:
+    """Finds the classes at each path of one annotation, shallow ones first."""
 
     def __init__(self, kind: Any) -> None:
-        self.former_names: dict[Path, tuple[str, ...]] = {}  # of every field, even if it has none
-        self._classes: dict[Path, list[_Class]] = {}
+        self.classes: list[_Class] = []
         self._repeats: dict[Path, set[str]] = {}  # by the path of the class that is within itself
         waiting = [_Visit((), kind, ())]
         for visit in waiting:
@@ -56,42 +64,46 @@ class ClassPaths:
         outer = (*visit.outer, (option, path))
         if shapes.is_mapping(option) and shapes.shape_of(option) is None:
             return [_Visit((*path, ANY_KEY), shapes.item_of(option), outer)]
-        inner = [_Visit(path, shapes.item_of(option), outer)] if shapes.is_sequence(option) else []
+        item_count = max(1, len(get_args(shapes.bare(option)))) if shapes.is_sequence(option) else 0  # for a tuple
+        inner = [_Visit(path, shapes.item_of(option, position), outer) for position in range(item_count)]
         kinds: dict[str, list[Any]] = {}
         for shape in _family_of(option):
-            self._classes.setdefault(path, []).append(_Class(shape, shape is shapes.shape_of(option)))
+            self.classes.append(_Class(path, shape, shape is shapes.shape_of(option)))
             for field in shape.fields:
-                known_names = self.former_names.get((*path, field.name), ())
-                self.former_names[*path, field.name] = distinct((*known_names, *field.former_names))
                 for name in (field.name, *field.former_names):
                     if field.kind not in kinds.setdefault(name, []):
                         kinds[name].append(field.kind)
                         inner.append(_Visit((*path, name), field.kind, outer))
         return inner
 
-    def repeats_at(self, field_path: Path) -> tuple[str, ...]:
-        """Return the repeats of the classes on the way to a field."""
-        holder_paths = (field_path[:length] for length in range(len(field_path)))
-        return tuple(sorted({name for path in holder_paths for name in self._repeats.get(path, ())}))
-
-    def has_class_with(self, path: Path, names: set[str]) -> bool:
-        """Return whether one class at a path has all of some fields."""
-        return any(names <= {field.name for field in shape.fields} for shape, _ in self._classes[path])
-
-    def marks_with(self, field_path: Path, owns_unmarked: bool) -> frozenset[str | None]:
-        """Return the marks of the classes that have a field, with None if an unmarked object may be of one of them."""
-        marks: set[str | None] = set()
-        for shape, is_declared in self._classes[field_path[:-1]]:
-            if any(field.name == field_path[-1] for field in shape.fields):
-                marks.update((shape.of.__name__, *marks_of(shape.of)))
-                if tag_of(shape) is not None or (is_declared and (owns_unmarked or len(field_path) > 1)):
-                    marks.add(None)
-        return frozenset(marks)
+    def repeats_at(self, path: Path) -> tuple[str, ...]:
+        """Return the repeats of the classes on the way to an object, and of its own."""
+        outer_paths = (path[:length] for length in range(len(path) + 1))
+        return tuple(sorted({name for outer_path in outer_paths for name in self._repeats.get(outer_path, ())}))
 
 
 @lru_cache(shapes.CLASSES_CACHED)
-def paths_of(kind: Any) -> ClassPaths:
-    return ClassPaths(kind)
+def fields_within(kind: Any, owns_unmarked: bool) -> list[ClassField]:
+    """`owns_unmarked` says whether a document without a mark may be of the declared class."""
+    walk = _Walk(kind)
+    fields = []
+    for path, shape, is_declared in walk.classes:
+        tag_name, tags = _tags_of(shape)
+        if is_declared and (owns_unmarked or path):
+            tags += (None,)
+        repeats = walk.repeats_at(path)
+        names = frozenset(field.name for field in shape.fields)
+        for field in shape.fields:
+            current = FormerName((*path, field.name), field.name, repeats, tag_name, tags)
+            fields.append(ClassField(current, tuple(field.former_names), names))
+    return fields
+
+
+def _tags_of(shape: Shape) -> tuple[str, tuple[str | int | None, ...]]:
+    """Return the property that tells the objects of a class from others, and its values in them."""
+    if (tag := tag_of(shape)) is not None and type(tag[1]) in (str, int):
+        return tag[0], (tag[1],)
+    return CLASS, distinct((shape.of.__name__, *marks_of(shape.of)))
 
 
 def _family_of(kind: Any) -> list[Shape]:

@@ -19,8 +19,9 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.api.backend import Backend
 from pynori.api.base_classes import OWN, base_class_of, find_unmarked, is_among, refuse_namesake
+from pynori.api.class_paths import ClassField, fields_within
 from pynori.api.collection_model import CollectionModel, Use
-from pynori.api.hidden_values import UnreadName, find_unread_names, with_former_names
+from pynori.api.hidden_values import UnreadName, find_dropped_names, find_unread_names, with_former_names
 from pynori.api.homes import Homes
 from pynori.api.inline import require_thread
 from pynori.api.mapping.history import has_declared_mark, marks_of
@@ -32,7 +33,7 @@ from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.rule_readings import rule_as_read
 from pynori.api.unmarked_model import UnmarkedModel
 from pynori.documents.catalog import CatalogChange
-from pynori.documents.classes import ClassRecord, FieldRename, distinct
+from pynori.documents.classes import ClassRecord, FieldRename, FormerName, distinct
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
 from pynori.runtime.threadsafe.cache import LruCache
 
@@ -93,16 +94,20 @@ class Classes:
 
     def _unmarked_model_in(self, model: ClassModel[Any], collection: str) -> UnmarkedModel[Any]:
         if (placed := self._unmarked_models.get((folded(collection), model))) is None:
-            placed = UnmarkedModel(model, partial(self._record_names, model, collection))
+            placed = UnmarkedModel(model, partial(self._admit_unmarked, model, collection))
             self._unmarked_models.put((folded(collection), model), placed)
         return placed
 
-    def _record_names(self, model: Model[Any], collection: str) -> None:
+    def _admit_unmarked(self, model: Model[Any], collection: str) -> None:
         """Do what `record_use` does for the former names of a class."""
         require_thread()
         record = self._look_up(collection)
-        self._refuse_unread_names(model, collection, record, owns_unmarked=True)
-        self._update(collection, record, lambda stored: with_former_names(stored, model, drops_others=False))
+        self._refuse_unread_names(model, collection, record)
+        self._update(collection, record, partial(self._with_own_names, model, collection, only_reused=True))
+
+    def record_former_names(self, model: Model[Any], collection: str, record: ClassRecord) -> None:
+        """Record those of a class that the program has opened, before it writes the collection in any way."""
+        self._update(collection, record, lambda stored: with_former_names(stored, _fields_of(model, stored)))
 
     def opened_for(self, value: object, collection: str) -> Any:
         """Return the class or union with which the program has opened a collection for an object, or else its class."""
@@ -133,28 +138,37 @@ class Classes:
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
         if not model.is_migrating:
-            unmarked = find_unmarked(model, model.name, record, is_declared=model.declared_base is not None)
-            self._refuse_unread_names(model, model.name, record, unmarked.is_readable)
+            self._refuse_unread_names(model, model.name, record)
         record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
         for other in self._models_of(model.name):
             record = _with_marks(record, other.companions)
         return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
 
-    def _refuse_unread_names(
-        self, model: Model[Any], collection: str, record: ClassRecord, owns_unmarked: bool
-    ) -> None:
-        if not record.former_names:
-            return
-        for unread in find_unread_names(model, record, owns_unmarked):
+    def _refuse_unread_names(self, model: Model[Any], collection: str, record: ClassRecord) -> None:
+        for unread in find_unread_names(_fields_of(model, record), record):
             if (id := self._searches.find_unread(self._database, collection, unread)) is not None:
                 raise unread.refusal(id)
+
+    def _with_own_names(
+        self, model: Model[Any], collection: str, record: ClassRecord, only_reused: bool
+    ) -> ClassRecord:
+        """Add the former names of a class, and remove those that it has dropped if no document depends on them."""
+        fields = _fields_of(model, record)
+        dropped = find_dropped_names(fields, record, only_reused)
+        kept = (
+            former for former in record.former_names if former not in dropped or self._is_needed(collection, former)
+        )
+        return with_former_names(replace(record, former_names=tuple(kept)), fields)
+
+    def _is_needed(self, collection: str, former: FormerName) -> bool:
+        return self._searches.find_unread(self._database, collection, UnreadName(former)) is not None
 
     def _wanted(self, model: CollectionModel[Any], use: Use, record: ClassRecord) -> ClassRecord:
         if model.declared_base is not None:
             self._refuse_other_base(model.name, model.declared_base, record)
             record = _with_declared_base(record, model.declared_base)
         if not model.is_migrating:
-            record = with_former_names(record, model, drops_others=use is Use.STORE)
+            record = self._with_own_names(model, model.name, record, only_reused=use is not Use.STORE)
         if use is not Use.STORE:
             return record
         if len(model.shapes) > 1 or find_unmarked(model, model.name, record, is_declared=False) != OWN:
@@ -212,9 +226,7 @@ class Classes:
         def change(record: ClassRecord) -> ClassRecord:
             names = [former for former in record.former_names if not rename.concerns(former)]
             for former in filter(rename.concerns, record.former_names):
-                for left in rename.names_after(former):
-                    if self._searches.find_unread(self._database, rename.collection, UnreadName(left)) is not None:
-                        names.append(left)
+                names += filter(partial(self._is_needed, rename.collection), rename.names_after(former))
             return replace(record, former_names=distinct(names))
 
         self._update(rename.collection, self._look_up(rename.collection), change)
@@ -245,6 +257,15 @@ class Classes:
     def _has_documents(self, collection: str) -> bool:
         counts = self._database.backend.collections()
         return any(count for name, count in counts.items() if folded(name) == folded(collection))
+
+
+def _fields_of(model: Model[Any], record: ClassRecord) -> list[ClassField]:
+    owns_unmarked = True
+    if isinstance(model, CollectionModel):
+        if model.declared_base is not None:
+            record = _with_declared_base(record, model.declared_base)
+        owns_unmarked = find_unmarked(model, model.name, record, model.declared_base is not None).is_readable
+    return fields_within(model.kind, owns_unmarked)
 
 
 def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:

@@ -1,8 +1,10 @@
 """Records the former names of a class, and finds the recorded ones under which a class would miss a value.
 
 **Invariant:** a former name stays in the catalog while a document depends on it. Meanwhile the writer lets no write
-hide a value under it (`ext/pynori_core/writer/former_names.pyx`), and a class that reads only one of the two names is
-refused at its first call.
+hide a value under it (`ext/pynori_core/writer/former_names.pyx`), whoever sends it.
+
+A class that reads only one of the two names is refused at its first call, which catches a `Formerly` that was removed
+too early. Its later calls are not checked, so a running program reads a missing field as any class does.
 """
 
 from __future__ import annotations
@@ -12,11 +14,8 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from pynori.api.class_paths import ClassPaths, paths_of
-from pynori.api.mapping.marks import CLASS
-from pynori.api.models import Model
+from pynori.api.class_paths import ClassField
 from pynori.documents.classes import ANY_KEY, ClassRecord, FormerName, distinct
-from pynori.documents.unique_rules import Path
 from pynori.errors import InvalidArgument
 
 
@@ -25,15 +24,13 @@ class UnreadName(NamedTuple):
 
     missed: FormerName
     read_names: tuple[str, ...] = ()  # the former names of the field that the class does read
-    marks: frozenset[str | None] | None = None  # of the objects with that field, with None for unmarked ones; or all
 
     def is_in(self, document: Any) -> bool:
         """Return whether the class would miss a value of a document."""
         missed = self.missed
-        for holder in _holders(document, missed.path[:-1], missed.repeats):
-            mark = holder.get(CLASS)
-            is_own = self.marks is None or (mark if isinstance(mark, str) else None) in self.marks
-            if is_own and missed.name in holder and holder.keys().isdisjoint((missed.path[-1], *self.read_names)):
+        for holder in holders_in(document, missed.path[:-1], missed.repeats):
+            lacks_field = holder.keys().isdisjoint((missed.path[-1], *self.read_names))
+            if lacks_field and missed.name in holder and missed.is_about(holder):
                 return True
         return False
 
@@ -46,64 +43,58 @@ class UnreadName(NamedTuple):
         )
 
 
-def find_unread_names(model: Model[Any], record: ClassRecord, owns_unmarked: bool) -> list[UnreadName]:
-    """Return the recorded names of renamed fields that a class does not read together."""
-    paths = paths_of(model.kind)
-    given_up = {(former.path, former.name) for former in record.former_names}
-    unread = []
-    for path, read_names in paths.former_names.items():
-        for name in _linked_names(record, path, read_names):
+def find_unread_names(fields: Sequence[ClassField], record: ClassRecord) -> Iterator[UnreadName]:
+    """Yield the recorded names of renamed fields that some fields are not read from."""
+    for field in fields if record.former_names else ():
+        recorded = [former for former in record.former_names if former.shares_objects_with(field.current)]
+        given_up = {former.name for former in recorded if former.path == field.current.path}
+        for name in _linked_names(recorded, field):
             # Another field has its own value, unless it has taken over a name that this one has given up.
-            if (*path[:-1], name) not in paths.former_names or (path, name) in given_up:
-                missed = FormerName(path, name, paths.repeats_at(path))
-                unread.append(UnreadName(missed, read_names, paths.marks_with(path, owns_unmarked)))
-    return unread
+            if name not in field.names_in_class or name in given_up:
+                yield UnreadName(replace(field.current, name=name), field.former_names)
 
 
-def _linked_names(record: ClassRecord, path: Path, read_names: tuple[str, ...]) -> list[str]:
-    """Return the further names that a field has had before or after those of a class, through any number of renames."""
-    pairs = [(former.name, former.path[-1]) for former in record.former_names if former.path[:-1] == path[:-1]]
-    names = [path[-1], *read_names]
+def _linked_names(recorded: Sequence[FormerName], field: ClassField) -> list[str]:
+    """Return the further names that a field has had before or after those of its class, through any renames."""
+    pairs = [(former.name, former.path[-1]) for former in recorded]
+    names = [field.current.name, *field.former_names]
     for name in names:
         names += distinct(other for pair in pairs if name in pair for other in pair if other not in names)
-    return names[1 + len(read_names) :]
+    return names[1 + len(field.former_names) :]
 
 
-def with_former_names(record: ClassRecord, model: Model[Any], drops_others: bool) -> ClassRecord:
-    """Add the former names of a class. With `drops_others`, they replace the recorded ones of its fields.
+def with_former_names(record: ClassRecord, fields: Sequence[ClassField]) -> ClassRecord:
+    """Return a record that also has the former names of some fields."""
+    return replace(record, former_names=distinct((*record.former_names, *_former_names_of(fields))))
 
-    A name that the class has given to another field is dropped in any case. The caller has found no `UnreadName`.
-    """
-    paths = paths_of(model.kind)
-    fields = paths.former_names
-    kept = (
+
+def find_dropped_names(fields: Sequence[ClassField], record: ClassRecord, only_reused: bool) -> list[FormerName]:
+    """Return the recorded former names that some fields no longer have, or only those that another field has now."""
+    own_names = {(former.path, former.name) for former in _former_names_of(fields)}
+    return [
         former
         for former in record.former_names
-        if former.path not in fields or not (drops_others or former.path_before in fields)
-    )
-    wanted = distinct((*kept, *_own_names(paths)))
-    return record if set(wanted) == set(record.former_names) else replace(record, former_names=wanted)
+        for field in fields
+        if field.current.path == former.path and former.shares_objects_with(field.current)
+        if (former.path, former.name) not in own_names and (former.name in field.names_in_class or not only_reused)
+    ]
 
 
-def _own_names(paths: ClassPaths) -> Iterator[FormerName]:
-    """A name is left out if a relative has it as a field beside the current one, since its objects need both."""
-    for path, names in paths.former_names.items():
-        for name in names:
-            if not paths.has_class_with(path[:-1], {path[-1], name}):
-                yield FormerName(path, name, paths.repeats_at(path))
+def _former_names_of(fields: Sequence[ClassField]) -> Iterator[FormerName]:
+    return (replace(field.current, name=name) for field in fields for name in field.former_names)
 
 
-def _holders(value: Any, path: Sequence[str], repeats: Sequence[str]) -> Iterator[dict[str, Any]]:
+def holders_in(value: Any, path: Sequence[str], repeats: Sequence[str]) -> Iterator[dict[str, Any]]:
     """Yield the objects at the path of a `FormerName`."""
     if isinstance(value, list):
         for item in value:
-            yield from _holders(item, path, repeats)
+            yield from holders_in(item, path, repeats)
     if not isinstance(value, dict):
         return
     if not path:
         yield value
     for name, inner in value.items():
         if path and path[0] in (name, ANY_KEY):
-            yield from _holders(inner, path[1:], repeats)
+            yield from holders_in(inner, path[1:], repeats)
         elif name in repeats or ANY_KEY in repeats:
-            yield from _holders(inner, path, repeats)
+            yield from holders_in(inner, path, repeats)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations, product
 from typing import Annotated, Any, Final
 
@@ -15,6 +15,7 @@ from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
 
 ANY_KEY: Final = "*"
+CLASS: Final = "@class"  # the property with the mark of an object
 
 
 class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -33,6 +34,9 @@ class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tru
     path: Annotated[Path, msgspec.Meta(min_length=1)]
     name: str
     repeats: tuple[str, ...] = ()  # A class within itself puts any number of these names between those of the path.
+    # It concerns the objects that have one of `tags` in this property, with None for a missing one. Without any, all.
+    tag_name: str = CLASS
+    tags: tuple[str | int | None, ...] = ()
 
     @property
     def path_before(self) -> Path:
@@ -45,13 +49,22 @@ class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tru
             return "a function"
         return f"Rename({'.'.join(self.path_before)!r}, {'.'.join(self.path)!r})"
 
+    def is_about(self, holder: Mapping[str, Any]) -> bool:
+        """Return whether an object at its path is of a class that it concerns."""
+        return not self.tags or holder.get(self.tag_name) in self.tags
+
+    def shares_objects_with(self, other: FormerName) -> bool:
+        is_comparable = self.tags and other.tags and self.tag_name == other.tag_name
+        return self.path[:-1] == other.path[:-1] and not (is_comparable and set(self.tags).isdisjoint(other.tags))
+
     def for_writer(self) -> dict[str, Any]:
         """Return it as the writer reads and stores it (`ext/pynori_core/writer/former_names.pyx`)."""
         refusal = (
             f"would have both '{'.'.join(self.path)}' and its former name '{self.name}', which hides a value. "
             f"Use Formerly, or migrate with {self.migration}."
         )
-        return {"Path": self.path, "Name": self.name, "Repeats": self.repeats, "Refusal": refusal}
+        objects = {"Repeats": self.repeats, "TagName": self.tag_name, "Tags": self.tags}
+        return {"Path": self.path, "Name": self.name, **objects, "Refusal": refusal}
 
 
 class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
@@ -68,7 +81,7 @@ class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
     def names_after(self, former: FormerName) -> list[FormerName]:
         """Return what may be left of a former name that the rename `concerns`, if documents depend on it."""
         if {former.path, former.path_before} == {self.old, self.new}:
-            return [FormerName(self.new, self.old[-1], former.repeats)]
+            return [replace(former, path=self.new, name=self.old[-1])]
         moved_path = self.path_after(former.path)
         stays_beside = moved_path[:-1] == self.path_after(former.path_before)[:-1]
         return [former, replace(former, path=moved_path)] if moved_path != former.path and stays_beside else [former]
@@ -95,13 +108,18 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
 
     @property
     def exclusive_names(self) -> tuple[FormerName, ...]:
-        """The pairs of names of which an object may have only one. Two former names of a field are such a pair."""
+        """The pairs of names of which an object may have only one, which are any two that a field has had."""
+        pairs = list(self.former_names)
+        for pair in pairs:  # The list grows meanwhile.
+            for other in filter(pair.shares_objects_with, self.former_names):
+                if other.path == pair.path_before and other.name != pair.path[-1]:
+                    pairs += {replace(pair, name=other.name)}.difference(pairs)
         siblings = (
-            FormerName(newer.path_before, older.name, newer.repeats)
+            replace(newer, path=newer.path_before, name=older.name)
             for newer, older in combinations(self.former_names, 2)
-            if newer.path == older.path
+            if newer.name != older.name and replace(newer, name=older.name) == older
         )
-        return distinct((*self.former_names, *siblings))
+        return distinct((*pairs, *siblings))
 
     def merged(self, other: ClassRecord, collection: str) -> ClassRecord:
         """Return what holds after the documents of `other` have joined the collection.

@@ -29,18 +29,23 @@ MISSING = {
     "subscription": lambda db: subscribe(db, "visits > 5"),
     "projection": lambda db: subscribe(db, "true select visits as hits"),
     "string": lambda db: subscribe(db, "visits > 5 and title != 'hits' and site.hits > 0"),
+    "filter": lambda db: subscribe(db, "true filter visits > 5"),
+    "loaded": lambda db: subscribe(db, "true select { seen: load(this.page).visits }", "Orders"),
     "one clause": lambda db: subscribe(db, "visits > 5 or hits > 5 select visits"),
     "index": lambda db: db.put_index("Busy", "map('Pages', page => ({v: page.visits, h: page.cache?.hits}))"),
     "index with a result of the new name": lambda db: db.put_index("Busy", "map('Pages', p => ({hits: p.visits}))"),
     "C# index": lambda db: db.put_index("Busy", "from page in docs.Pages select new { hits = page.visits }"),
     "index of all documents": lambda db: db.put_index("Busy", "from page in docs select new { page.visits }"),
     "schema": lambda db: db.collection("Pages").set_schema(schema_of("visits")),
+    "nested schema": lambda db: db.collection("Pages").set_schema(
+        {"properties": {"visits": {"type": "integer"}, "site": schema_of("hits")}}
+    ),
 }
 FOLLOWING = {
     "subscription": lambda db: subscribe(db, "visits > 5 or hits > 5"),
     "subscription of the class": lambda db: db.subscribe("busy", Page, "hits > 5").close(),
     "subscription of another collection": lambda db: subscribe(db, "visits > 5", "Shops"),
-    "subscription of another field": lambda db: subscribe(db, "revisits > 5 and site.visits > 0"),
+    "subscription of another field": lambda db: subscribe(db, "revisits > 5"),
     "index": lambda db: db.put_index("Busy", "map('Pages', page => ({hits: page.hits}))"),
     "schema": lambda db: db.collection("Pages").set_schema(schema_of("visits", "hits")),
     "schema of the class": lambda db: db.collection(Page).set_schema(),

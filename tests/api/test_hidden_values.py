@@ -64,7 +64,8 @@ def test_a_dict_does_not_hide_a_former_value(db, write):
     pages = db.collection("Pages")
     pages.put(OLD, id=1)
     typed = db.collection(Page)
-    assert typed[1].hits == 10
+    if write is WRITES["script"]:  # It is not sent by a collection.
+        assert typed[1].hits == 10
     with pytest.raises(InvalidArgument, match="its former name"):
         write(db, pages)
     assert pages[1] == OLD
@@ -247,8 +248,96 @@ def test_a_sibling_keeps_a_field_with_the_former_name(db):
     users = db.collection(User, subclasses=[Member, Partner])
     users.put(Member("ada", 1), id=1)
     users.put(Partner("bob", 1, 2), id=2)
+    assert db.collection(Member, "Users")[1] == Member("ada", 1)
     users.put(Partner("bob", 3, 4), id=2)
     assert users[2] == Partner("bob", 3, 4)
+
+
+def test_a_sibling_does_not_end_the_former_name_of_another_class(db):
+    @dataclass
+    class Account:
+        name: str = ""
+
+    @dataclass
+    class Gold(Account):
+        level: Annotated[int, Formerly("tier")] = 0
+
+    @dataclass
+    class Staff(Account):
+        level: int = 0
+
+    accounts = db.collection("Accounts")
+    accounts.put({"@class": "Gold", "tier": 7}, id=1)
+    assert db.collection(Gold, "Accounts")[1].level == 7
+    db.collection(Staff, "Accounts").put(Staff())
+    with pytest.raises(HiddenValue):
+        accounts.increment(1, level=1)
+
+
+def test_a_rename_by_name_follows_the_recorded_classes(db):
+    @dataclass
+    class Payment:
+        cents: int = 0
+
+    @dataclass
+    class Card(Payment):
+        digits: Annotated[str, Formerly("number")] = ""
+
+    @dataclass
+    class Cheque(Payment):
+        number: str = ""
+
+    db.collection("Payments").put({"@class": "Card", "number": "4"}, id=1)
+    payments = db.collection(Payment, subclasses=[Card, Cheque])
+    payments.put(Cheque(number="9"), id=2)
+    with pytest.raises(InvalidArgument, match="may hide a value of 'payments/2'"):
+        db.migrate([Migration("digits", "Payments", Rename("number", "digits"))])
+    payments.delete(2)
+    with pytest.raises(InvalidArgument, match="may hide a value of 'payments/1'"):
+        db.migrate([Migration("digits", "Payments", Rename("number", "digit"))])
+    db.migrate([Migration("digits", "Payments", Rename("number", "digits"))])
+    assert db.get("payments/1")["digits"] == "4"
+
+
+def test_a_former_name_holds_in_a_tuple(db):
+    @dataclass
+    class Chapter:
+        start: tuple[int, Section]
+
+    db.collection("Chapters").put({"start": [1, {"length": 3}]}, id=1)
+    assert db.collection(Chapter)[1].start[1].words == 3
+    with pytest.raises(HiddenValue):
+        db.collection("Chapters").update(1, lambda chapter: chapter["start"][1].update(words=0))
+
+
+def test_the_first_and_the_last_name_of_a_field_exclude_each_other(db):
+    @dataclass
+    class Again:
+        views: Annotated[int, Formerly("hits")] = 0
+
+    db.collection(Page).put(Page(), id=2)
+    db.collection(Again, "Pages").put(Again(), id=2)
+    db.collection("Pages").put({"visits": 10}, id=1)
+    with pytest.raises(HiddenValue):
+        db.collection("Pages").increment(1, views=1)
+
+
+def test_a_former_name_does_not_concern_another_tag(db):
+    class View(msgspec.Struct, tag="view"):
+        visits: int = 0
+
+    db.collection(PageStruct, "Events").put(PageStruct(1))
+    views = db.collection(View, "Events")
+    id = views.put(View(2))
+    assert db.collection("Events").update(id, hits=3) == {"type": "view", "visits": 2, "hits": 3}
+
+
+def test_a_migration_through_the_class_hides_no_value(db):
+    db.collection("Pages").put({"visits": 10}, id=1)
+    pages = db.collection(Page)
+    with pytest.raises(HiddenValue):
+        pages.migrate(set_default, name="defaults")
+    assert pages[1].hits == 10
 
 
 @dataclass
@@ -352,8 +441,9 @@ def test_a_cluster_wide_batch_hides_no_value(url):
         assert db.collection(Page)[1].hits == 10
         document = {"visits": 10, "hits": 1, "@metadata": {"@collection": "Pages"}}
         commands = [{"Type": "PUT", "Id": "pages/1", "Document": document}]
+        batch = {"TransactionMode": "ClusterWide", "Commands": commands}
         with pytest.raises(HTTPError) as refusal:
-            post(url, "bulk_docs", {"TransactionMode": "ClusterWide", "Commands": commands})
+            post(url, "bulk_docs?disableAtomicDocumentWrites=true", batch)
         assert b"its former name" in refusal.value.read()
         assert db.get("pages/1") == {"visits": 10}
 

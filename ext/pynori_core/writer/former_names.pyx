@@ -16,7 +16,7 @@ from libc.string cimport memcmp
 from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_byte, output_clear
 from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text
 from pynori_core.encoding cimport (
-    BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BlittableValue, blittable_count, blittable_get,
+    BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BlittableValue, blittable_count, blittable_equal, blittable_get,
     blittable_property, blittable_string, json_write,
 )
 
@@ -93,7 +93,7 @@ cdef size_t hidden_values_append(Output* output, const BlittableValue* former, c
         return count
     if value.type != BLITTABLE_OBJECT:
         return 0
-    if is_holder:
+    if is_holder and has_tag(former, value):
         count = hidden_value_append(output, value, &step, member_of(former, b"Name"))
     if is_holder and blittable_count(&repeats) == 0:
         return count
@@ -104,6 +104,20 @@ cdef size_t hidden_values_append(Output* output, const BlittableValue* former, c
             count += hidden_values_append(output, former, &inner, depth)
         index += 1
     return count
+
+
+cdef bint has_tag(const BlittableValue* former, const BlittableValue* holder) noexcept nogil:
+    """Return whether an object is of a class that a former name concerns."""
+    cdef BlittableValue tags = member_of(former, b"Tags")
+    cdef BlittableValue tag_name = member_of(former, b"TagName")
+    cdef BlittableValue own_tag = property_named(holder, &tag_name)
+    cdef BlittableValue tag
+    cdef uint32_t index
+    for index in range(blittable_count(&tags)):
+        tag = element_of(&tags, index)
+        if (tag.type == BLITTABLE_NULL) if own_tag.type <= BLITTABLE_NULL else blittable_equal(&tag, &own_tag):
+            return True
+    return blittable_count(&tags) == 0
 
 
 cdef bint is_step_to(const BlittableValue* step, Text name) noexcept nogil:

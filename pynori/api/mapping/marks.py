@@ -20,8 +20,8 @@ from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.relatives import class_named, has_base, is_in_union, relatives_of, viewed_by
 from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
 from pynori.api.values import registered
+from pynori.documents.classes import CLASS as CLASS
 
-CLASS = "@class"
 CLASS_SUFFIX = b'@class"'  # Searching JSON for this finds both `@class` and `NAME@class`.
 
 

@@ -1,4 +1,4 @@
-"""Refuses a `Rename` that contradicts the history which the collection's class declares.
+"""Refuses a `Rename` that contradicts the history which the collection's class declares, or its catalog entry.
 
 A class that says `Formerly("tier")` has told where that value belongs. A rename of `tier` to another name, or one that
 also takes the `tier` of a related class, would leave the value where no field reads it.
@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pynori.api.backend import Backend
+from pynori.api.hidden_values import holders_in
 from pynori.api.mapping import shapes
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.migrations.definitions import Migration
@@ -24,6 +25,8 @@ def check_rename(backend: Backend, migration: Migration, later: Sequence[Migrati
     if not isinstance(rename, Rename) or rename.old[:-1] != rename.new[:-1]:
         return
     old_name = rename.old[-1]
+    if not _classes_at(migration._kind, ()):
+        _check_recorded(backend, migration, rename, later)
     readers = _readers_of(old_name, _classes_at(migration._kind, rename.old[:-1]))
     if not any(old_name in field.former_names for _, field in readers):
         return
@@ -39,6 +42,25 @@ def check_rename(backend: Backend, migration: Migration, later: Sequence[Migrati
         f"{rename} of the migration '{migration.name}' would hide the value of {shape.of.__name__}."
         f"{field.attribute}, which does not read '{final_name}'. {advice}"
     )
+
+
+def _check_recorded(backend: Backend, migration: Migration, rename: Rename, later: Sequence[Migration]) -> None:
+    """Do the same without a class, by the former names that the catalog has."""
+    collection = migration.collection
+    record = backend.catalog(collection).entry(collection).classes
+    recorded = [former for former in record.exclusive_names if former.path_before == rename.old]
+    if not recorded or (final_name := _final_name(rename, collection, later)) is None:
+        return
+    following = [former for former in recorded if former.path[-1] in (final_name, rename.new[-1])]
+    with backend.scan(None, collection, "", 0, None, False) as documents:
+        for document in documents:
+            for holder in holders_in(document, rename.old[:-1], ()):
+                if rename.old[-1] in holder and not any(former.is_about(holder) for former in following):
+                    raise InvalidArgument(
+                        f"{rename} of the migration '{migration.name}' may hide a value of '{document.id}', since no "
+                        f"class is known to read it from '{final_name}'. A class has renamed the field to "
+                        f"'{recorded[0].path[-1]}'. Pass the collection with its class, or use a function."
+                    )
 
 
 def _final_name(rename: Rename, collection: str, later: Sequence[Migration]) -> str | None:

@@ -24,7 +24,9 @@ from pynori.rql import ast
 from pynori.rql.parser import parse
 from pynori.text.filters import lower
 
+_LOAD: Final = re.compile(r"\bload(Path|Document)?\b", re.IGNORECASE)
 _NAMING_KEYWORDS: Final = ("properties", "required", "dependentRequired", "dependentSchemas", "dependencies")
+_NESTING_KEYWORDS: Final = ("properties", "$defs", "definitions")
 
 
 def list_schemas(record: Mapping[str, Any]) -> Iterator[Dependant]:
@@ -36,12 +38,8 @@ def list_schemas(record: Mapping[str, Any]) -> Iterator[Dependant]:
 
 def refuse_missed_rename(rename: FieldRename, dependants: Iterable[Dependant]) -> None:
     """Raise MissedRename, which lists all that stands in the way of a rename."""
-    names = {lower(rename.collection), ALL_DOCUMENTS}
-    titles = [
-        dependant.title
-        for dependant in dependants
-        if names.intersection(map(lower, (*dependant.reads, *dependant.writes))) and _would_miss(dependant, rename)
-    ]
+    users = (dependant for dependant in dependants if _may_use(dependant, rename.collection))
+    titles = [dependant.title for dependant in users if _would_miss(dependant, rename)]
     if titles:
         old_path = ".".join(rename.old)
         new_path = ".".join(rename.new)
@@ -52,11 +50,17 @@ def refuse_missed_rename(rename: FieldRename, dependants: Iterable[Dependant]) -
         )
 
 
+def _may_use(dependant: Dependant, collection: str) -> bool:
+    """What loads documents by their ids may meet those of any collection."""
+    names = set(map(lower, (*dependant.reads, *dependant.writes)))
+    may_load = dependant.language is not Language.SCHEMA and _LOAD.search(dependant.source) is not None
+    return may_load or lower(collection) in names or ALL_DOCUMENTS in names
+
+
 def _would_miss(dependant: Dependant, rename: FieldRename) -> bool:
     match dependant.language:
         case Language.SCHEMA:
-            names = set(_names_in_schema(msgspec.json.decode(dependant.source)))
-            return names.issuperset(rename.old) and not names.issuperset(rename.new)
+            return _schema_would_miss(msgspec.json.decode(dependant.source), rename)
         case Language.RQL:
             return _query_would_miss(parse(dependant.source), rename)
         case _:
@@ -67,17 +71,28 @@ def _has_words(script: str, words: Path) -> bool:
     return all(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", script) for word in words)
 
 
-def _names_in_schema(schema: object) -> Iterator[str]:
-    """Yield the names of the properties that a schema mentions at any depth."""
+def _schema_would_miss(schema: object, rename: FieldRename) -> bool:
+    paths = set(_paths_in_schema(schema, ()))
+    if rename.old[:-1] == rename.new[:-1]:
+        return any(path[-1] == rename.old[-1] and (*path[:-1], rename.new[-1]) not in paths for path in paths)
+    names = {path[-1] for path in paths}
+    return names.issuperset(rename.old) and not names.issuperset(rename.new)
+
+
+def _paths_in_schema(schema: object, path: Path) -> Iterator[Path]:
+    """Yield the paths of the properties that a schema names. One in a definition begins with the name of that."""
     if isinstance(schema, list):
         for item in schema:
-            yield from _names_in_schema(item)
+            yield from _paths_in_schema(item, path)
     elif isinstance(schema, dict):
         for keyword, value in schema.items():
             if keyword in _NAMING_KEYWORDS and isinstance(value, dict | list):
-                yield from (name for name in value if isinstance(name, str))
-            has_names_as_keys = keyword in _NAMING_KEYWORDS and isinstance(value, dict)
-            yield from _names_in_schema(list(value.values()) if has_names_as_keys else value)
+                yield from ((*path, name) for name in value if isinstance(name, str))
+            if keyword in _NESTING_KEYWORDS and isinstance(value, dict):
+                for name, inner in value.items():
+                    yield from _paths_in_schema(inner, (*path, name))
+            else:
+                yield from _paths_in_schema(value, path)
 
 
 def _query_would_miss(query: ast.Query, rename: FieldRename) -> bool:
@@ -86,19 +101,24 @@ def _query_would_miss(query: ast.Query, rename: FieldRename) -> bool:
     scripts += [select.script.text] if select.script else []
     clauses: list[list[ast.Expression]] = [
         [query.where] if query.where else [],
+        [query.filter] if query.filter else [],
         [field.expression for field in select.fields],
         [*query.includes, *(load.path for load in query.loads)],
     ]
-    for clause in clauses:
-        paths = [node for expression in clause for node in ast.walk(expression) if isinstance(node, ast.Path)]
-        read_paths = [_names_of(path, query.source.alias) for path in paths]
-        has_old = any(path[: len(rename.old)] == rename.old for path in read_paths)
-        if has_old and not any(path[: len(rename.new)] == rename.new for path in read_paths):
-            return True
-    return _has_words("\n".join(scripts), rename.old)
+    return any(_clause_would_miss(clause, rename) for clause in clauses) or _has_words("\n".join(scripts), rename.old)
 
 
-def _names_of(path: ast.Path, alias: str | None) -> Path:
-    """Return the names that lead from the document to a field of a query."""
-    names = tuple(re.sub(r"(\[\d*\])+$", "", name) for name in path.written or path.parts)
-    return names[1:] if names[0] == alias else names
+def _clause_would_miss(clause: list[ast.Expression], rename: FieldRename) -> bool:
+    """The old path counts after any other names, since those may be an alias."""
+    nodes = (node for expression in clause for node in ast.walk(expression))
+    paths = {_names_of(node) for node in nodes if isinstance(node, ast.Path)}
+    for path in paths:
+        for start in range(len(path)):
+            end = start + len(rename.old)
+            if path[start:end] == rename.old and path[:start] + rename.new + path[end:] not in paths:
+                return True
+    return False
+
+
+def _names_of(path: ast.Path) -> Path:
+    return tuple(re.sub(r"(\[\d*\])+$", "", name) for name in path.written or path.parts)
