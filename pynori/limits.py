@@ -828,8 +828,10 @@ CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are rea
 
 # ---------------------------------------------------------------- pynori.open
 
+# A call that streams works in steps. One ends at its number of rows, or with the document that reaches this size.
+STEP_SIZE_BYTES: Final = 4 * MIB
 PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
-PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
+PUT_MANY_SIZE_BYTES: Final = STEP_SIZE_BYTES  # such a transaction ends with the document that goes beyond it
 MIGRATION_STEP_DOCUMENTS: Final = 1_024  # of one transaction of a migration; fewer after a conflict
 MIGRATION_STATE_VALUE_SIZE_BYTES_MAX: Final = 2 * MIB  # of one value of step.state, which each step may rewrite
 MIGRATION_LEASE_MS: Final = 10_000  # without progress, after which a waiting caller takes a migration over
@@ -864,7 +866,7 @@ FINALIZER_WAIT_MS: Final = 2_000  # for a dropped database to close; it goes on 
 EMBEDDED_TOMBSTONES_KEPT: Final = 100_000  # the newest deletions, which a folder keeps for stored positions of watches
 COMPACT_TOMBSTONES_KEPT: Final = 1_000  # those of them that `pynori compact` keeps, for a watch that is slightly behind
 JOIN_POLL_MS: Final = 5  # between two looks for the holder of a folder
-JOIN_TRIES_MAX: Final = 100  # holders that may end during one call
+JOIN_TRIES_MAX: Final = 100  # holders that may end during one call, or nodes during one step of a scan
 HOLDER_GRACE_MS: Final = 1_000  # for the last answer, and the last lock, of a holder that ends
 NODE_CONNECT_MS: Final = 5_000  # for a connection, a topology or a probe
 NODE_PROBE_MS: Final = 250  # between two probes of a node

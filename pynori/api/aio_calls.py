@@ -16,7 +16,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial, wraps
-from itertools import islice
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar
 
 from pynori import limits
@@ -29,6 +28,7 @@ from pynori.api.iteration import AsyncIteration
 from pynori.api.long_writes import LongWrite, current_long_write
 from pynori.api.mapping.class_code import runs_own_code
 from pynori.api.session import Session
+from pynori.api.snapshot import Scan
 from pynori.api.watch import Change, Watch
 from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
@@ -274,25 +274,24 @@ class Calls:
     def each(
         self, begin: Callable[[], Iterator[T]], in_thread: bool = False, first_kind: Kind = "read"
     ) -> AsyncIterator[T]:
-        """Iterate over the items of the blocking iterator that `begin` returns. They are fetched in chunks."""
+        """Iterate over the items of the blocking iterator that `begin` returns. A `Scan` is read in steps."""
         return AsyncIteration(self._fetch_items(begin, in_thread, first_kind))
 
     async def _fetch_items(
         self, begin: Callable[[], Iterator[T]], in_thread: bool, first_kind: Kind
     ) -> AsyncGenerator[T]:
-        chunk_length = limits.SCAN_DOCUMENTS_STEP
-
-        def read_first() -> tuple[Iterator[T], list[T]]:
+        def read_first() -> tuple[Iterator[T], list[T], bool]:
             items = begin()
-            return items, list(islice(items, chunk_length))
+            return (items, *items._take_step()) if isinstance(items, Scan) else (items, list(items), False)
 
-        items, chunk = await self.run(read_first, first_kind, in_thread)
+        items, step, has_more = await self.run(read_first, first_kind, in_thread)
         while True:
-            for item in chunk:
+            for item in step:
                 yield item
-            if len(chunk) < chunk_length:
+            if not has_more:
                 return
-            chunk = await self.run(lambda: list(islice(items, chunk_length)), "read", in_thread)
+            assert isinstance(items, Scan)
+            step, has_more = await self.run(items._take_step, "read", in_thread)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)

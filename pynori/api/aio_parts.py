@@ -56,11 +56,7 @@ class AsyncSelection(_Async[Selection[T]]):
         raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
 
     def __aiter__(self) -> AsyncIterator[T]:
-        return AsyncIteration(self._fetch_objects())
-
-    async def _fetch_objects(self) -> AsyncGenerator[T]:
-        for each in await self._calls.query(iter, self.sync):
-            yield each
+        return self._calls.each(self.sync.__iter__, first_kind="query")
 
     @like(Selection.where)
     def where(self, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]:

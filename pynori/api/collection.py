@@ -171,8 +171,11 @@ class Collection[T]:
         scan = self._database.backend.scan(None, self.name, "", 0, None, False)
         if has_relatives:
             scan = Scan(_without(self.documents.is_of_relative, scan.of(lambda stored: stored)), Document.of)
-        objects = scan.of(self.model.read).keeping(self._database)
-        return objects if on_error is None else Scan(_valid(objects, on_error), lambda value: value)
+        read = self.model.read
+        if on_error is None:
+            return scan.of(read).keeping(self._database)
+        pairs = scan.of(lambda stored: (stored, read(stored))).keeping(self._database)
+        return Scan(_valid(pairs, on_error), lambda pair: pair[1], lambda pair: len(pair[0].json))
 
     def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
         """Run an RQL query on this collection.

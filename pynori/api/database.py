@@ -260,6 +260,7 @@ class Database(Closing):
     ) -> Scan[Document]:  # fmt: skip
         """Iterate over documents without loading them all into memory. Later writes do not affect the iteration.
 
+        If its server or its folder's holder is lost before all is read, it continues on the current data.
         Without arguments, all documents are returned in id order.
 
         Args:

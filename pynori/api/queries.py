@@ -23,7 +23,7 @@ from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
 from pynori.api.untyped import encode_untyped
 from pynori.api.values import plain
-from pynori.documents.wire import SCAN_UNLESS_TIED, SHARD_CONTEXT, QueryBody
+from pynori.documents.wire import CUT_SIZE, SCAN_UNLESS_TIED, SHARD_CONTEXT, QueryBody
 from pynori.errors import InvalidArgument, InvalidQuery
 
 # Matches after a keyword that begins a clause. A field may have the same name, but then a comparison follows it.
@@ -92,7 +92,7 @@ def request(
         parameters = dict(parameters)
         add_shard_context(parameters, take_shard_context(parameters, [text]))
     for name, value in parameters.items():
-        if not _is_used(name, text) and name != SHARD_CONTEXT:
+        if not _is_used(name, text) and name not in (SHARD_CONTEXT, CUT_SIZE):
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")

@@ -53,6 +53,7 @@ class Answer(msgspec.Struct, rename="pascal"):
     explanations: Any = None
     timings: Any = None
     scanned_results: int | None = None  # only with a `filter`
+    is_cut: bool = False  # It lacks some results, because the query has limited their size.
 
 
 Response = bytes | Answer  # It is JSON or columnar, unless the engine has run the query in this process.

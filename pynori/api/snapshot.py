@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol, Self, TypeVar
 
+from pynori import limits
 from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
@@ -44,13 +45,21 @@ class SnapshotSource(Protocol):
     def items_since(self, etag: int, *, ends_snapshot: bool) -> ScanSource: ...
 
 
+def _size_of_json(stored: Stored) -> int:
+    return len(stored.json)
+
+
 class Scan[Found](Closing, Iterator[Found]):
     """A streaming iterator over a snapshot. It is not thread-safe."""
 
-    __slots__ = ("_database", "_failure", "_made_of", "_scan")
+    __slots__ = ("_database", "_failure", "_made_of", "_scan", "_size_of", "_step_size_bytes")
 
-    def __init__(self, scan: ScanSource, made_of: Callable[[Any], Found]) -> None:
+    def __init__(
+        self, scan: ScanSource, made_of: Callable[[Any], Found], size_of: Callable[[Any], int] = _size_of_json
+    ) -> None:
         self._scan = scan
+        self._size_of = size_of  # gives the bytes of what the source yields
+        self._step_size_bytes: int | None = None  # None until the first `_take_step`
         self._made_of = made_of  # turns what the engine yields into what the caller gets
         self._database: object = None
         self._failure: type[BaseException] | None = None
@@ -62,6 +71,8 @@ class Scan[Found](Closing, Iterator[Found]):
         try:
             try:
                 item = next(self._scan)
+                if self._step_size_bytes is not None:
+                    self._step_size_bytes += self._size_of(item)
                 return self._made_of(item)
             except engine_errors() as error:
                 raise from_engine(error) from error
@@ -73,6 +84,16 @@ class Scan[Found](Closing, Iterator[Found]):
                 self._failure = type(error)
             raise
 
+    def _take_step(self) -> tuple[list[Found], bool]:
+        """Return the next step of documents, and whether more may follow."""
+        self._step_size_bytes = 0
+        step: list[Found] = []
+        for document in self:
+            step.append(document)
+            if len(step) == limits.SCAN_DOCUMENTS_STEP or self._step_size_bytes >= limits.STEP_SIZE_BYTES:
+                return step, True
+        return step, False
+
     def keeping(self, database: object) -> Self:
         """Make the scan hold a reference to its database, which then stays open even if the program drops it. Return
         self.
@@ -82,7 +103,7 @@ class Scan[Found](Closing, Iterator[Found]):
 
     def of(self, made_of: Callable[[Stored], Other]) -> Scan[Other]:
         """Return a scan over the same source that converts each document with another function."""
-        return Scan(self._scan, made_of)
+        return Scan(self._scan, made_of, self._size_of)
 
     def close(self) -> None:
         """Stop the iteration early and release its snapshot."""

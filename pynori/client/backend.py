@@ -195,8 +195,9 @@ class ServerBackend(Backend):
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
         call = self._call_for_query(query, tells_stamp=True)
+        is_uncached = is_latest or (query.members is not None and query.members.disable_caching)
         try:
-            reply = self.router.send(call)[0] if is_latest else self._cache.read(call)
+            reply = self.router.send(call, is_balanced=not is_latest)[0] if is_uncached else self._cache.read(call)
         except PynoriError as error:
             self._explain_embed(error)
             raise

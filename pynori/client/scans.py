@@ -1,5 +1,8 @@
 """Scans a database on a server. A scan is one streamed request, and so sees one snapshot.
 
+It keeps that snapshot however slow its program is (`read_ahead.py`). If the node ends before the response has arrived,
+the scan goes on with another request (`api/resuming.py`).
+
 The response ends with the scan, so its connection is used again. The server applies `skip` and `limit` whenever it can
 leave out the counters for new ids, which a scan does not show. Otherwise the client filters and skips, and LIMIT_KEY
 tells the server where to stop.
@@ -21,14 +24,17 @@ from pynori.api.document import Document
 from pynori.api.names import folded, quoted
 from pynori.api.query_guards import ALL_DOCUMENTS
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
+from pynori.api.resuming import Resumable
 from pynori.api.snapshot import SCAN_COUNT_MAX, Scan
 from pynori.client.http import database_path
 from pynori.client.ids import HILO
 from pynori.client.node import Call
+from pynori.client.read_ahead import read_ahead
 from pynori.client.router import Router
 from pynori.client.streams import streamed_results
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.wire import ALL_COLLECTIONS, LIMIT_KEY, REQUIRE_ALL_KEY, SCAN_KEY, SCAN_PAGE_KEYS
+from pynori.errors import NodesNotReachable
 
 T = TypeVar("T")
 _COUNT_MAX = 2**31 - 1  # in a request
@@ -40,13 +46,24 @@ class _Request(NamedTuple):
     is_exact: bool  # The response has only the documents of the scan. Otherwise the client filters and counts.
 
 
+class _IdInMetadata(msgspec.Struct, rename={"id": "@id"}, gc=False):
+    id: str
+
+
+class _OnlyId(msgspec.Struct, rename={"metadata": "@metadata"}, gc=False):
+    metadata: _IdInMetadata
+
+
+_decode_id = msgspec.json.Decoder(_OnlyId).decode
+
+
 class _JsonScan(Scan[Document]):
     """A scan whose source yields JSON, from which a `Document` is made in one pass."""
 
     __slots__ = ()
 
     def of(self, made_of: Callable[[Stored], T]) -> Scan[T]:
-        return Scan(self._scan, lambda text: made_of(ReceivedDocument.of(text)))
+        return Scan(self._scan, lambda text: made_of(ReceivedDocument.of(text)), len)
 
 
 def begin_scan(
@@ -61,6 +78,29 @@ def begin_scan(
     requires_all: bool = False,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
+
+    def begin(start_after: str, skip: int, limit: int | None) -> Generator[msgspec.Raw]:
+        return _request_texts(
+            router, database, prefix, collection, start_after, skip, limit, newest_first, requires_all
+        )
+
+    is_by_id = collection is None and not newest_first
+    resumable = Resumable(begin, lambda text: _decode_id(text).metadata.id, NodesNotReachable, is_by_id)
+    return _JsonScan(resumable.run(start_after, skip, limit), Document.from_json, len)
+
+
+def _request_texts(
+    router: Router,
+    database: str,
+    prefix: str,
+    collection: str | None,
+    start_after: str,
+    skip: int,
+    limit: int | None,
+    newest_first: bool,
+    requires_all: bool,
+) -> Generator[msgspec.Raw]:
+    """Send the request of a scan, and return the JSON of its documents."""
     skip = min(index(skip), SCAN_COUNT_MAX)
     end = None if limit is None else skip + min(index(limit), SCAN_COUNT_MAX)
     if limit == 0 or collection == "":
@@ -77,10 +117,11 @@ def begin_scan(
     reply, _ = router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
     if reply.pieces is None:
         raise reply.error()
-    texts = streamed_results(reply.pieces)
+    pieces = read_ahead(reply.pieces, router.check_open)
+    texts = streamed_results(pieces)
     if not request.is_exact:
         texts = _slice((text for text in texts if _is_shown(text, collection)), skip, end)
-    return _JsonScan(_while_open(router, reply.pieces, texts), Document.from_json)
+    return _while_open(router, pieces, texts)
 
 
 def _has_documents_among_counters(router: Router, database: str) -> bool:

@@ -23,6 +23,9 @@ STAMP_FIELD = "Pynori-Snapshot-Stamp"
 # The cluster and the database that a request is meant for. A node with others acts as if it lacked the database.
 CLUSTER_FIELD = "Pynori-Cluster"
 ALLOW_STALE = "__allowStale"  # the parameter that stands for `AllowStale`, which RavenDB's clients cannot send
+# The parameter of a query that cuts its results soon after so many bytes. Its response then has the member IS_CUT.
+CUT_SIZE = "__cutSize"
+IS_CUT = "IsCut"
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
 STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body

@@ -275,7 +275,7 @@ class Guest:
         for item in islice(self._scans[number], limits.SCAN_DOCUMENTS_STEP):
             items.append(item)
             size_bytes += len(item.json)
-            if size_bytes > limits.CHUNK_SIZE_BYTES:
+            if size_bytes >= limits.STEP_SIZE_BYTES:
                 break
         if not items:
             self._scans.pop(number).close()

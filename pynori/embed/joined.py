@@ -16,7 +16,7 @@ import os
 import re
 import socket
 import threading
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, count
 from typing import Any, Literal, TypeVar, cast
@@ -30,6 +30,7 @@ from pynori.api.column_offers import body_with_offer
 from pynori.api.document import Document
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
+from pynori.api.resuming import Resumable
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.write_order import WriteOrder
@@ -455,35 +456,18 @@ class Joined(Backend):
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
         newest_first: bool,
     ) -> Scan[Document]:  # fmt: skip
-        try_to_begin = partial(super().scan, prefix, collection, start_after, skip, limit, newest_first)
+        scan_once = super().scan
 
-        def begin() -> Scan[Document]:
+        def begin(start_after: str, skip: int, limit: int | None) -> Scan[Stored]:
+            try_to_begin = partial(scan_once, prefix, collection, start_after, skip, limit, newest_first)
             for _ in range(limits.JOIN_TRIES_MAX - 1):
                 with contextlib.suppress(DatabaseClosed):  # The holder may end between the snapshot and its scan.
-                    return try_to_begin()
-            return try_to_begin()
+                    return try_to_begin().of(lambda stored: stored)
+            return try_to_begin().of(lambda stored: stored)
 
-        return Scan(self._scan_across_holders(begin(), begin, limit), Document.of)
-
-    def _scan_across_holders(
-        self, scan: Scan[Any], begin: Callable[[], Scan[Any]], limit: int | None
-    ) -> Generator[Stored]:
-        """Yield the documents of a scan. If the holder ends, scan again with the next one, skipping those already
-        yielded.
-        """
-        yielded_ids: set[str] = set()
-        for tries_left in reversed(range(limits.JOIN_TRIES_MAX)):
-            try:
-                with scan:
-                    for stored in scan.of(lambda each: each):
-                        if stored.id not in yielded_ids and len(yielded_ids) != limit:
-                            yielded_ids.add(stored.id)
-                            yield stored
-                return
-            except DatabaseClosed:
-                if not tries_left:
-                    raise
-                scan = begin()
+        is_by_id = collection is None and not newest_first
+        resumable = Resumable(begin, lambda stored: stored.id, DatabaseClosed, is_by_id)
+        return Scan(resumable.run(start_after, skip, limit), Document.of)
 
     def snapshot(self) -> SnapshotSource:
         def there(channel: Channel) -> SnapshotSource:

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from pynori.documents.wire import ALLOW_STALE, SCAN_NEVER, SCAN_UNLESS_TIED
+from pynori.documents.wire import ALLOW_STALE, CUT_SIZE, SCAN_NEVER, SCAN_UNLESS_TIED
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.json_text import encode, strict
@@ -128,6 +128,12 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         requires_all=bool(body.get("RequireAllDocuments")),
         allows_stale=bool(body.get("AllowStale")) or parameters.get(ALLOW_STALE) is True,
     )
+
+
+def cut_size_in(parameters: Mapping[str, Any]) -> int | None:
+    """Return the number of bytes after which a query's results may be cut, or None if it needs them all."""
+    size_bytes = parameters.get(CUT_SIZE)
+    return size_bytes if type(size_bytes) is int else None
 
 
 def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:

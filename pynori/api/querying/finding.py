@@ -18,7 +18,7 @@ from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.conditions import AllOf, Condition, IdAmong
 from pynori.api.querying.find_plans import encode_plan, find_plan, scans_always
 from pynori.api.querying.lookups import SELECT_IDS, Lookup
-from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rows import Row, set_ids
 from pynori.api.querying.rql import ALWAYS, Clause
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.results import Answer
@@ -123,7 +123,7 @@ class Finding[T]:
         """Give the rows that the database could not sort their places."""
         if len(rows) < 2 or not self._keys:
             return rows
-        read_records(rows)
+        set_ids(rows)
         rows = sorted(rows, key=lambda row: _rank_of_id(row.id))
         for key in reversed(self._keys):
             rows = key.sort(rows)

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
@@ -15,6 +16,7 @@ from pynori.api.querying.rql import ALWAYS, Clause
 from pynori.api.results import Answer
 from pynori.documents.edits import FilterPlan
 from pynori.documents.scan_plans import REPORT_FUNCTION
+from pynori.documents.wire import CUT_SIZE
 
 EVERYTHING: Final = 2**31 - 1  # The page size that means no limit.
 ALIAS: Final = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
@@ -34,6 +36,7 @@ class Lookup(msgspec.Struct, frozen=True):
     report: str = ""  # the JSON of a `ScanPlan`, whose groups are then the results
     index: str = ""  # the static index to query in place of the collection
     takes_any_order: bool = False  # It does not matter which of the matches that tie are on the page.
+    may_be_cut: bool = False  # The response ends after one step of results.
 
     def request(
         self, collection: str, options: Options, checks_values: bool, shard_context: tuple[str, ...] = ()
@@ -50,6 +53,8 @@ class Lookup(msgspec.Struct, frozen=True):
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
         if self.report:
             parameters["report"] = self.report
+        if self.may_be_cut:
+            parameters[CUT_SIZE] = limits.STEP_SIZE_BYTES
         if shard_context:
             queries.add_shard_context(parameters, shard_context)
         build = queries.request if checks_values else queries.unchecked_request

@@ -12,6 +12,9 @@ Two kinds of documents have no object to test:
 - A document that is marked as an object of another class, which this class cannot read, never matches.
 - A document that does not fit the class is judged by its stored values. If it matches, whatever needs its object, or
   a field that it lacks (`needed_fields.py`), raises DocumentDoesNotFit. With `skips_invalid`, it never matches.
+
+For a loop (`spool_for`), no response is longer than a step. If one is cut, the same query asks for the ids, and their
+documents are loaded step by step. Each step is tested, and its matches go to a temporary file.
 """
 
 from __future__ import annotations
@@ -43,24 +46,25 @@ from pynori.api.querying.edit_plans import filter_plan
 from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
-from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rows import Row, SpooledRow, read_records, set_ids
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.records import Response, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
+from pynori.api.spool import Spool
 from pynori.documents.edits import FilterPlan
-from pynori.documents.wire import SCAN_NEVER
+from pynori.documents.wire import CUT_SIZE, SCAN_NEVER
 from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
-LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
 _NO_QUERY = Query(b"")
 _NO_ANSWER = Answer([])
+_NO_TEXT = msgspec.Raw()
 _is_present = attrgetter("is_present")
 
 
@@ -71,6 +75,8 @@ class _Known(msgspec.Struct):
     page: tuple[Query, Answer] | None = None  # whose total is the number of all candidates
     certain: Clause | None = None
     are_all_certain: bool = False
+    loaded_size_bytes: int = 0  # of the matches that a loop has loaded by their ids
+    spool: Spool | None = None
 
 
 class Matching[T]:
@@ -116,6 +122,7 @@ class Matching[T]:
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
         self._findings: dict[tuple[SortKey, ...], Finding[T] | None] = {}
+        self._loop_keys: Sequence[SortKey] | None = None  # None unless this is for a loop
 
     @cached_property
     def _bounds(self) -> Bounds:
@@ -135,6 +142,10 @@ class Matching[T]:
         if keys not in self._findings:
             self._findings[keys] = Finding.of(self, keys)
         return self._findings[keys]
+
+    def spool_for(self, keys: Sequence[SortKey]) -> None:
+        """Keep only about a step of the matches in memory. The others become `SpooledRow`s with these sort keys."""
+        self._loop_keys = keys
 
     # ---- requests
 
@@ -244,26 +255,97 @@ class Matching[T]:
 
     def found_rows(self, lookup: Lookup) -> list[Row[T]]:
         """As `rows_in`, for the query of a find."""
-        self.answer = self.ask(replace(lookup, results=_include_clause(self._includes)) if self._includes else lookup)
-        self.included |= self.answer.includes
-        return list(map(Row, repeat(self.documents), self.answer.results))
+        return self._ask_for_rows(
+            replace(lookup, results=_include_clause(self._includes)) if self._includes else lookup
+        )
 
     def _rows_of(self, lookup: Lookup) -> list[Row[T]]:
-        self.answer = answer = self.ask(lookup)
+        rows = self._ask_for_rows(lookup)
+        answer = self.answer
         has_read_collection = (answer.index_name or "").startswith("collection/")
         if has_read_collection and (lookup.order or lookup.clause is not ALWAYS):
             self.has_scanned = self._options.scan_first
-        self.included |= answer.includes
-        if lookup.clause is self.upper and lookup.filter is None and self._moment is not None:
+        is_for_page = self._moment is not None and self._loop_keys is None
+        if lookup.clause is self.upper and lookup.filter is None and is_for_page:
             self._known.page = self._last_query, answer
-        return list(map(Row, repeat(self.documents), answer.results))
+        return rows
+
+    def _ask_for_rows(self, lookup: Lookup) -> list[Row[T]]:
+        """Return all results of a query for documents, and set `answer`."""
+        self.answer = answer = self.ask(self.for_documents(lookup))
+        self.included |= answer.includes
+        rows: list[Row[T]] = list(map(Row, repeat(self.documents), answer.results))
+        if not answer.is_cut:
+            return rows
+        ids_answer = self.ask(replace(lookup, results=SELECT_IDS))
+        ids = ids_of(ids_answer)
+        self.answer = ids_answer = replace(ids_answer, results=[])
+        rows_by_id = {row.id: row for row in self._spooled(rows, self.matches_among(rows))}
+        del answer, rows
+        for step in self._steps_of([id for id in ids if id not in rows_by_id], LOAD_DOCUMENTS_MIN):
+            rows_by_id |= {row.id: row for row in self._spooled(step, self.matches_among(step))}
+        return [rows_by_id.pop(id) for id in ids if id in rows_by_id]
+
+    def for_documents(self, lookup: Lookup) -> Lookup:
+        """Return a query for documents in the form in which it is sent."""
+        return lookup if self._loop_keys is None else replace(lookup, may_be_cut=True)
+
+    def _steps_of(self, ids: Sequence[str], count: int) -> Iterator[list[Row[T]]]:
+        """Yield the documents of a loop in steps, untested and in any order. The first step has up to `count`."""
+        remaining_ids = iter(ids)
+        asked_ids: list[str] = []
+        while asked_ids := asked_ids or list(islice(remaining_ids, count)):
+            answer = self._query_by_id(asked_ids, (), self.documents.name or _ALL_DOCUMENTS, self._shard_context)
+            rows: list[Row[T]] = list(map(Row, repeat(self.documents), answer.results))
+            count = next_count(count, rows)
+            yield rows
+            if answer.is_cut:
+                set_ids(rows)
+                received_ids = {folded(row.id) for row in rows}
+                asked_ids = [id for id in asked_ids if folded(id) not in received_ids]
+            else:
+                asked_ids = []
+
+    def _spooled(self, rows: list[Row[T]], matches: list[Row[T]]) -> list[Row[T]]:
+        """Return some tested rows without their documents. Those of the `matches` among them go to the spool."""
+        keys = self._loop_keys or ()
+        spool = self._known.spool = self._known.spool or Spool()
+        set_ids(rows)
+        matching_rows = set(matches)
+        spooled_rows: list[Row[T]] = []
+        for row in rows:
+            is_match = row in matching_rows
+            spooled_rows.append(
+                SpooledRow(
+                    self.documents,
+                    _NO_TEXT,
+                    id=row.id,
+                    fits=row.fits,
+                    spool=spool,
+                    place=spool.add(bytes(row.text)) if is_match else None,
+                    keys=keys,
+                    ranks=tuple([key.of(row) for key in keys]) if is_match else (),
+                )
+            )
+        return spooled_rows
+
+    def _load_for_loop(self, ids: Sequence[str], positions: dict[str, int]) -> list[Row[T]]:
+        matches: list[Row[T]] = []
+        for step in self._steps_of(ids, len(ids)):
+            rows = self.matches_among(step, self._rql_parts)
+            self._known.loaded_size_bytes += sum(row.size_bytes for row in rows)
+            matches += self._spooled(rows, rows) if self._known.loaded_size_bytes > limits.STEP_SIZE_BYTES else rows
+        set_ids(matches)
+        return sorted(matches, key=lambda row: positions.get(folded(row.id), 0))
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """Load some documents, and return those that match, in the order of `ids`."""
+        positions = {folded(id): position for position, id in enumerate(ids)}
+        if self._loop_keys is not None:
+            return self._load_for_loop(ids, positions)
         answer = self.documents_by_id(ids, self._includes, self.documents.name or _ALL_DOCUMENTS, self._shard_context)
         self.included |= answer.includes
         rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
-        positions = {folded(id): position for position, id in enumerate(ids)}
         rows.sort(key=lambda row: positions.get(folded(row.stored.id), 0))
         return self.matches_among(rows, self._rql_parts)
 
@@ -277,11 +359,22 @@ class Matching[T]:
         """Read documents in any order. A missing one is left out or null, as one of another collection may be."""
         if self._moment is None or not self._moment.is_kept:
             return read_answer(self._send(Load(tuple(ids), tuple(path.replace("'", "") for path in includes))))
-        # Unlike a load, a query can be kept to the moment.
+        return self._query_by_id(ids, includes, collection, shard_context)
+
+    def _query_by_id(
+        self, ids: Sequence[str], includes: Sequence[str], collection: str, shard_context: tuple[str, ...]
+    ) -> Answer:
+        """Read documents by a query. Unlike a load, that can be kept to the moment, and cut for a loop."""
         text = f"from {quoted(collection)} where id() in ($ids){_include_clause(includes)}"
-        parameters = {"ids": ids}
+        parameters: dict[str, Any] = {"ids": ids}
+        if self._loop_keys is not None:
+            parameters[CUT_SIZE] = limits.STEP_SIZE_BYTES
         queries.add_shard_context(parameters, shard_context)
-        return self._answer_to(text, queries.unchecked_request(text, parameters, self._options, None, 0))
+        query = queries.unchecked_request(text, parameters, self._options, None, 0)
+        if self._loop_keys is not None:
+            assert query.members is not None
+            query.members.disable_caching = True  # The steps of a loop would displace all else from the cache.
+        return self._answer_to(text, query)
 
     # ---- the rule
 
@@ -311,6 +404,8 @@ class Matching[T]:
         `unconfirmed` are the RQL parts for which the index has to be asked. By default, those are all except the ones
         that the whole condition requires, which every candidate already fulfils.
         """
+        if rows and type(rows[0]) is SpooledRow:  # The rows of one response are all spooled, or none is.
+            return [row for row in rows if isinstance(row, SpooledRow) and row.place is not None]
         if len(rows) > _LOOP_ROWS_MAX:
             return run_blocking(self._test_rows, rows, unconfirmed)
         return self._test_rows(rows, unconfirmed)
@@ -416,7 +511,7 @@ class Matching[T]:
         """Yield the matches after the first page. Each query asks for more ids from the start, and skips those already
         seen.
         """
-        seen_ids = {row.stored.id for row in first_rows}
+        seen_ids = {row.id or row.stored.id for row in first_rows}
         while page.take < EVERYTHING:
             take = min(max(page.take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if is_short else EVERYTHING
             page = replace(page, results=SELECT_IDS, take=take, filter=page.filter or self.useful_filter())
@@ -440,7 +535,7 @@ class Matching[T]:
             if page.filter is not None:
                 counted = self.upper if certain is NEVER else certain
         probe = self._probe_for(any_of(unusual, uncertain))
-        self.ask_ahead(probe, page, Lookup(counted, take=0))
+        self.ask_ahead(probe, self.for_documents(page), Lookup(counted, take=0))
         if unusual is NEVER:
             return True
         if self.ask(probe).total_results:
@@ -570,6 +665,6 @@ def ids_of(answer: Answer) -> list[str]:
 
 def next_count(count: int, rows: Sequence[Row[Any]]) -> int:
     """Return how many documents to load next, given that the last `count` ids produced these rows."""
-    size_bytes = sum(len(row.text) for row in rows)
-    fitting = len(rows) * LOAD_SIZE_BYTES // size_bytes if size_bytes else EVERYTHING
+    size_bytes = sum(row.size_bytes for row in rows)
+    fitting = len(rows) * limits.STEP_SIZE_BYTES // size_bytes if size_bytes else EVERYTHING
     return max(1, min(2 * count, fitting, limits.BY_QUERY_BATCH))

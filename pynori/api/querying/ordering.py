@@ -32,7 +32,7 @@ from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import Form, Reading
 from pynori.api.querying.projection import read_ids, select_clause
-from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rows import Row, set_ids
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.values import moment_of
@@ -130,7 +130,7 @@ def _sort_and_take[T](rows: Iterable[Row[T]], keys: Sequence[SortKey], count: in
     chunk_size = None if count is None else max(count, limits.BY_QUERY_BATCH)
     best: list[Row[T]] = []
     while part := list(islice(remaining, chunk_size)):
-        read_records(part)
+        set_ids(part)
         best = list({row.id: row for row in (*best, *part)}.values())  # a write may move a row between runs
         for key in reversed(keys):
             best = key.sort(best)
@@ -257,7 +257,7 @@ def _separate_runs[T](matching: Matching[T], keys: tuple[SortKey, ...], count: i
     usual_page = matching.first_page(negated(unusual), order, count + 1)
     timestamps_page = matching.first_page(all_of(timestamps, negated(irregular)), order, count + 1)
     irregular_page = matching.first_page(irregular)
-    matching.ask_ahead(usual_page, timestamps_page, irregular_page)
+    matching.ask_ahead(*map(matching.for_documents, (usual_page, timestamps_page, irregular_page)))
     yield from _run(matching, matching.stream_from(usual_page, is_short=True), keys, count)
     yield from _run_of_timestamps(matching, timestamps_page, keys, count)
     yield from matching.stream_from(irregular_page, is_short=False)

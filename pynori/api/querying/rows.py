@@ -1,8 +1,11 @@
-"""`Row`, a document in the response to a query, which is decoded only as far as it is used."""
+"""`Row`, a document in the response to a query, which is decoded only as far as it is used.
+
+A loop over many matches keeps them as `SpooledRow`s, which can be sorted and paged without their documents.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -11,6 +14,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS
 from pynori.api.records import ReceivedDocument
+from pynori.api.spool import Place, Spool
 from pynori.errors import DocumentDoesNotFit
 
 _UNREAD: Any = object()
@@ -33,6 +37,14 @@ class Row[T](msgspec.Struct, eq=False):
         if self._stored is None:
             self._stored = ReceivedDocument.of(self.text)
         return self._stored
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.text)
+
+    def whole(self) -> Row[T]:
+        """Return this row with its document in memory."""
+        return self
 
     @property
     def record(self) -> Any:
@@ -66,6 +78,37 @@ class Row[T](msgspec.Struct, eq=False):
     def is_valid(self) -> bool:
         """Whether it fits the class. Unlike `fits`, this reads the object if nothing has yet."""
         return self.record is not None and self.fits
+
+
+class SpooledRow[T](Row[T], eq=False, kw_only=True):
+    """A candidate that has been tested, and whose `text` is empty. Each use of its document reads that again."""
+
+    spool: Spool
+    place: Place | None  # None if it does not match, and its document is gone
+    keys: Sequence[object]  # the sort keys of its selection
+    ranks: tuple[tuple[Any, ...], ...]  # what each of them makes of it
+
+    @property
+    def size_bytes(self) -> int:
+        return self.place[1] if isinstance(self.place, tuple) else len(self.place or b"")
+
+    def whole(self) -> Row[T]:
+        assert self.place is not None
+        return Row(self._documents, msgspec.Raw(self.spool.read(self.place)))
+
+    @property
+    def stored(self) -> ReceivedDocument:
+        return self.whole().stored
+
+    def _read(self) -> Any:
+        return self.whole().record
+
+
+def set_ids(rows: Iterable[Row[Any]]) -> None:
+    """Read the rows that do not know their `id` yet."""
+    for row in rows:
+        if not row.id:
+            row._read()
 
 
 def read_records(rows: Iterable[Row[Any]]) -> list[Any]:

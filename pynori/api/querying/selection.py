@@ -48,7 +48,7 @@ from pynori.api.querying.hybrid import WordSearch, fused_rows
 from pynori.api.querying.includes import Include, included_for
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.lookups import EVERYTHING, Lookup
-from pynori.api.querying.matching import Matching
+from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.needed_fields import tests_subclass
 from pynori.api.querying.paths import FieldPath
@@ -63,13 +63,14 @@ from pynori.api.querying.projection import (
     with_read_ids,
     without_former_columns,
 )
-from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rows import Row, SpooledRow, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.querying.summaries import Summary
 from pynori.api.records import metadata_of
 from pynori.api.results import Answer, Results
 from pynori.api.shield import Shield
+from pynori.api.snapshot import Scan
 from pynori.api.write_order import ordered
 from pynori.documents.edits import Plan
 from pynori.errors import (
@@ -328,7 +329,19 @@ class Selection[T]:
         return _Total(matching.count())
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._objects(self._page))
+        query = self._query
+        is_short = query.limit is not None and query.offset + query.limit <= LOAD_DOCUMENTS_MIN
+        if is_short or self._scope is not None or running_transactions.get():  # A session keeps its objects anyway.
+            return iter(self._objects(self._page))
+        matching = (self._with(includes=()) if query.includes else self)._matching()
+        matching.spool_for(query.order)
+        rows = matching.at_one_moment(partial(self._page, matching))
+        if SpooledRow not in set(map(type, rows)):
+            return iter(self._objects_of(rows))
+        for row in rows:
+            if not row.fits:
+                row.require_object()  # An invalid match raises before the loop has acted on any other.
+        return Scan((row.whole() for row in rows), Row.require_object, attrgetter("size_bytes"))
 
     def __bool__(self) -> bool:
         return self._summary().exists()

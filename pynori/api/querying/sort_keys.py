@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 from pynori.api.names import folded
 from pynori.api.querying.conditions import comparable
 from pynori.api.querying.paths import LISTS, FieldPath, has_own_order
-from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rows import Row, SpooledRow, read_records
 
 T = TypeVar("T")
 
@@ -26,6 +26,8 @@ class SortKey(NamedTuple):
 
     def of(self, row: Row[Any]) -> tuple[Any, ...]:
         """Return the value by which a row is sorted. If it has several values, the one that sorts first counts."""
+        if type(row) is SpooledRow:
+            return row.ranks[row.keys.index(self)]
         values = self.path.values_of(row.record)
         if len(values) == 1:
             return rank_of(values[0], self.ignores_case)
@@ -34,6 +36,8 @@ class SortKey(NamedTuple):
 
     def sort(self, rows: list[Row[T]]) -> list[Row[T]]:
         """Return some rows in the order of this key. Numbers alone, or strings alone, need no ranks."""
+        if SpooledRow in set(map(type, rows)):
+            return sorted(rows, key=self.of, reverse=self.is_descending)
         values = self.path.column_of(read_records(rows)) or [None]
         kinds = set(map(type, values))
         if not (kinds <= {int, float} or (kinds == {str} and not self.ignores_case)):

@@ -89,7 +89,7 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     if (body := responses.whole_at_once(query, clock, began_ms)) is not None:
         await query.aclose()
         return Response(200, body, fields, JSON)
-    return await respond(closing_query(query, responses.whole(query, clock, began_ms)), JSON, fields)
+    return await respond(closing_query(query, responses.whole(query, query_request, clock, began_ms)), JSON, fields)
 
 
 async def stream(orchestrator: Orchestrator) -> Answer:

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from pynori.documents.wire import IS_CUT
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded, ShardMoved
 from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
@@ -19,7 +20,7 @@ from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import open_on_loop, plan_without_index
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
-from pynori.queries.request import QueryRequest
+from pynori.queries.request import QueryRequest, cut_size_in
 from pynori.queries.results import tables
 from pynori.queries.results.includes import IncludeClause
 from pynori.runtime.time.clock import Clock
@@ -108,10 +109,25 @@ async def joined(results: Results) -> Pieces:
         separator = b","
 
 
-async def whole(query: ShardedQuery, clock: Clock, began_ms: float) -> Pieces:
+async def _results_up_to(query: ShardedQuery, size_bytes_max: int) -> Results:
+    """Yield the results up to the one that reaches a size, and note if there would be more."""
+    size_bytes = 0
+    async for batch in query.results():
+        for position, result in enumerate(batch):
+            if size_bytes and size_bytes >= size_bytes_max:
+                query.facts.more[IS_CUT] = True
+                if position:
+                    yield batch[:position]
+                return
+            size_bytes += len(result)
+        yield batch
+
+
+async def whole(query: ShardedQuery, request: QueryRequest, clock: Clock, began_ms: float) -> Pieces:
     """Yield the response of /queries."""
+    cut_size_bytes = cut_size_in(request.parameters)
     yield b'{"Results":['
-    async for piece in joined(query.results()):
+    async for piece in joined(query.results() if cut_size_bytes is None else _results_up_to(query, cut_size_bytes)):
         yield piece
     yield b'],"Includes":{'
     members = {}

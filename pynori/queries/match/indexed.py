@@ -291,7 +291,9 @@ class IndexedQuery:
                 for row, id in zip(rows, index.documents(batch), strict=True):
                     row.kept = index.meta(STORED_PREFIX + id)
             distances = self.distances(batch)
-            for position, (row, entry) in enumerate(zip(rows, batch, strict=True)):
+            rows.reverse()
+            for position, entry in enumerate(batch):
+                row = rows.pop()  # In the list, it would keep its document in memory until the end of the batch.
                 row.entry = entry
                 if scores is not None:
                     row.score = float(scores[position])

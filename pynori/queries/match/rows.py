@@ -70,6 +70,12 @@ class Row:
         return document
 
     @property
+    def read_size_bytes(self) -> int:
+        """The size of the document, or 0 unless it has been read."""
+        stored = self._stored
+        return 0 if stored is NOT_READ or stored is None else int(stored.size_bytes)
+
+    @property
     def json(self) -> bytes | None:
         """The JSON of the document or the group; None when the document is gone."""
         if self._json is None:

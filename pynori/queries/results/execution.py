@@ -21,8 +21,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 import msgspec
 from pynori_core.base import xxh3_64_of
 
+from pynori.documents.wire import IS_CUT
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
-from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
+from pynori.limits import (
+    QUERY_DISTINCT_MAX,
+    QUERY_PIECES_SIZE_BYTES,
+    QUERY_ROWS_BATCH,
+    SCRIPT_WORKERS_MAX,
+    STEP_SIZE_BYTES,
+)
 from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
@@ -31,7 +38,7 @@ from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
 from pynori.queries.options import Options
 from pynori.queries.plan.planner import Page
-from pynori.queries.request import PAGE_SIZE_MAX
+from pynori.queries.request import PAGE_SIZE_MAX, cut_size_in
 from pynori.queries.results.by_terms import RawEntries
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.includes import IncludeClause, Includes
@@ -150,6 +157,7 @@ class Execution:
         self._projector: Projector = MetadataOnly() if context.options.metadata_only else stages.projector
         self._snapshot = context.documents
         self._values = values
+        self._cut_size_bytes = cut_size_in(values.parameters)
         self._highlights = stages.highlights
         self._explanations = explanations_of(query, values) if stages.includes.is_explained else None
         self._timings = context.timings
@@ -246,9 +254,21 @@ class Execution:
             self._includes.add(rows[-1], b"")  # Check the limit on what scripts have included.
             yield from _joined(batch_results, between)
 
-    def _comma_separated_results(self) -> Iterator[bytes]:
+    def _cut(self, pieces: Iterator[bytes], size_bytes_max: int) -> Iterator[bytes]:
+        """Yield pieces of whole results up to the one that reaches a size, and note if there would be more."""
+        size_bytes = 0
+        for piece in pieces:
+            if size_bytes and size_bytes >= size_bytes_max:
+                self.facts.more[IS_CUT] = True
+                return
+            size_bytes += len(piece)
+            yield piece
+
+    def _comma_separated_results(self, cut_size_bytes: int | None = None) -> Iterator[bytes]:
         """The results with commas between them."""
         pieces = self._wrapped_results(b",", b"")
+        if cut_size_bytes is not None:
+            pieces = self._cut(pieces, cut_size_bytes)
         first = next(pieces, None)
         if first is not None:
             yield from gil.in_slices(first, 1)
@@ -433,7 +453,7 @@ class Execution:
                 facts.skipped += outcome
 
     def _short_batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
-        """Read the rows of a short page, in as few batches as their size allows."""
+        """Read the rows of a page that is short or may be cut, in as few batches as their size allows."""
         self._context.job.check()
         reads_documents = not isinstance(self._projector, MetadataOnly | RawEntries)
         batch: list[Row] = []
@@ -453,6 +473,8 @@ class Execution:
             yield batch
 
     def _batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
+        if self._cut_size_bytes is not None:
+            return self._short_batches(rows)
         return self._read_batches(lambda count: list(islice(rows, count)), None)
 
     def _read_batches(
@@ -470,7 +492,7 @@ class Execution:
             yield batch
             count_left -= size
             if memory.lets_batches_grow():
-                size = min(size_max, size * 8)
+                size = min(size_max, size * 8, rows_in_step(batch))
 
     def _ahead(self, batches: Iterator[Item], rows_of: Callable[[Item], list[Row]]) -> Iterator[Item]:
         """Yield the same batches, but read ahead so that child processes can project several of them in parallel."""
@@ -514,7 +536,7 @@ class Execution:
         if not self._paged_late:
             self._context.result_count = max(0, min(self._page.take, self._found.total - self._page.skip))
         yield b'{"Results":['
-        yield from self._comma_separated_results()
+        yield from self._comma_separated_results(self._cut_size_bytes)
         yield b'],"Includes":{'
         if self._includes.may_have_documents:
             yield from self._includes.write(self._snapshot)
@@ -562,6 +584,12 @@ class Execution:
     def series_names(self) -> list[str]:
         """The members of a result that hold time series, when the request asks for their names."""
         return list(self.facts.more.get("TimeSeriesFields", ()))
+
+
+def rows_in_step(batch: Sequence[object]) -> int:
+    """Return how many rows like those of a finished batch have documents of one step's size."""
+    size_bytes = sum([row.read_size_bytes for row in batch if isinstance(row, Row)])
+    return max(1, len(batch) * STEP_SIZE_BYTES // size_bytes) if size_bytes else sys.maxsize
 
 
 def _joined(results: list[bytes], between: bytes) -> list[bytes]:

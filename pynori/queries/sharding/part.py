@@ -32,7 +32,7 @@ from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.pipeline.stages import Overrides
 from pynori.queries.plan.planner import Access, Page
 from pynori.queries.request import PAGE_SIZE_MAX, ProjectionBehavior, QueryRequest
-from pynori.queries.results.execution import ROW_ERRORS, Execution, ResultStages
+from pynori.queries.results.execution import ROW_ERRORS, Execution, ResultStages, rows_in_step
 from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.sharding.matching import ShardQuery
 from pynori.queries.sharding.totals import Shares, Totals
@@ -330,7 +330,7 @@ class PartExecution(Execution):
         """Return the outcomes of the first waiting matches. The error of a match is raised once it is the first."""
         outcomes: list[Outcome] = []
         size_bytes = 0
-        batch_size = 32
+        batch_size = 32 if self._cut_size_bytes is None else 2  # The first rows show how large the others may be.
         while self._failure is None and len(outcomes) < count and size_bytes < OUTCOMES_SIZE_BYTES:
             rows = list(islice(self._waiting, min(batch_size, count - len(outcomes))))
             try:
@@ -345,6 +345,7 @@ class PartExecution(Execution):
             except ROW_ERRORS as error:
                 self._failure = error
             batch_size = max(1, min(QUERY_ROWS_BATCH, OUTCOMES_SIZE_BYTES * len(outcomes) // (size_bytes + 1)))
+            batch_size = min(batch_size, rows_in_step(rows))
         if self._failure is not None and count and not outcomes:
             raise self._failure
         return outcomes
