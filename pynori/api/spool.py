@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import os
 import weakref
+from collections.abc import Buffer, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -18,6 +19,9 @@ from pynori import limits
 from pynori.errors import BadRequest, StorageFailed
 
 Place = tuple[int, int] | bytes  # the offset and the size of a record in the file, or else the record itself
+Part = tuple[Place, int, int]  # a record, and the offset and the size of a text within it
+# Short texts share a record, since encrypting one costs as much as about 16 KB more do.
+_SHARED_SIZE_BYTES: Final = 16 * limits.KIB
 _FREE_SIZE_BYTES_MIN: Final = 256 * limits.MIB  # is left to others, since a database may be on the same disk
 
 
@@ -29,6 +33,7 @@ class Spool:
         self._key = b""  # is empty if the file is not encrypted
         self._size_bytes = 0
         self._checked_size_bytes = 0  # up to which the file may grow without another look at the free space
+        self._last_read: tuple[Place, bytes] = (b"", b"")  # by `read_part`
 
     def add(self, record: bytes) -> Place:
         """Keep a record, and return what `read` needs to find it."""
@@ -36,6 +41,37 @@ class Spool:
             return self._append(record)
         except OSError:
             return record
+
+    def add_parts(self, texts: Iterable[Buffer]) -> list[Part]:
+        """Keep some texts, and return what `read_part` needs to find each."""
+        parts: list[Part] = []
+        record = bytearray()
+        spans: list[tuple[int, int]] = []
+
+        def add_record() -> None:
+            place = self.add(bytes(record))
+            parts.extend([(place, offset, size_bytes) for offset, size_bytes in spans])
+            record.clear()
+            spans.clear()
+
+        for text in texts:
+            offset = len(record)
+            record += text
+            spans.append((offset, len(record) - offset))
+            if len(record) >= _SHARED_SIZE_BYTES:
+                add_record()
+        if spans:
+            add_record()
+        return parts
+
+    def read_part(self, part: Part) -> bytes:
+        """Return one of the texts of `add_parts`. Raises StorageFailed."""
+        place, offset, size_bytes = part
+        last_place, record = self._last_read
+        if place is not last_place:
+            record = self.read(place)
+            self._last_read = place, record
+        return record[offset : offset + size_bytes]
 
     def _append(self, record: bytes) -> Place:
         descriptor = self._open() if self._descriptor is None else self._descriptor

@@ -34,7 +34,7 @@ from pynori.client.router import Router
 from pynori.client.streams import streamed_results
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.wire import ALL_COLLECTIONS, LIMIT_KEY, REQUIRE_ALL_KEY, SCAN_KEY, SCAN_PAGE_KEYS
-from pynori.errors import NodesNotReachable
+from pynori.errors import NodesNotReachable, PynoriError
 
 T = TypeVar("T")
 _COUNT_MAX = 2**31 - 1  # in a request
@@ -78,11 +78,20 @@ def begin_scan(
     requires_all: bool = False,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
+    has_begun = False
 
     def begin(start_after: str, skip: int, limit: int | None) -> Generator[msgspec.Raw]:
-        return _request_texts(
-            router, database, prefix, collection, start_after, skip, limit, newest_first, requires_all
-        )
+        nonlocal has_begun
+        try:
+            texts = _request_texts(
+                router, database, prefix, collection, start_after, skip, limit, newest_first, requires_all
+            )
+        except PynoriError as error:
+            if not has_begun:
+                raise
+            raise NodesNotReachable(f"the scan was interrupted, and cannot go on: {error}") from error
+        has_begun = True
+        return texts
 
     is_by_id = collection is None and not newest_first
     resumable = Resumable(begin, lambda text: _decode_id(text).metadata.id, NodesNotReachable, is_by_id)

@@ -24,7 +24,8 @@ STAMP_FIELD = "Pynori-Snapshot-Stamp"
 CLUSTER_FIELD = "Pynori-Cluster"
 ALLOW_STALE = "__allowStale"  # the parameter that stands for `AllowStale`, which RavenDB's clients cannot send
 # The parameter of a query that cuts its results soon after so many bytes. Its response then has the member IS_CUT.
-CUT_SIZE = "__cutSize"
+# No query can refer to that name. With two underscores before it, the engine would leave the query to Python.
+CUT_SIZE = "pynori.cutSize"
 IS_CUT = "IsCut"
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions

@@ -311,23 +311,20 @@ class Matching[T]:
         keys = self._loop_keys or ()
         spool = self._known.spool = self._known.spool or Spool()
         set_ids(rows)
-        matching_rows = set(matches)
-        spooled_rows: list[Row[T]] = []
-        for row in rows:
-            is_match = row in matching_rows
-            spooled_rows.append(
-                SpooledRow(
-                    self.documents,
-                    _NO_TEXT,
-                    id=row.id,
-                    fits=row.fits,
-                    spool=spool,
-                    place=spool.add(bytes(row.text)) if is_match else None,
-                    keys=keys,
-                    ranks=tuple([key.of(row) for key in keys]) if is_match else (),
-                )
+        parts = dict(zip(matches, spool.add_parts([row.text for row in matches]), strict=True))
+        return [
+            SpooledRow(
+                self.documents,
+                _NO_TEXT,
+                id=row.id,
+                fits=row.fits,
+                spool=spool,
+                part=parts.get(row),
+                keys=keys,
+                ranks=tuple([key.of(row) for key in keys]) if keys and row in parts else (),
             )
-        return spooled_rows
+            for row in rows
+        ]
 
     def _load_for_loop(self, ids: Sequence[str], positions: dict[str, int]) -> list[Row[T]]:
         matches: list[Row[T]] = []
@@ -405,7 +402,7 @@ class Matching[T]:
         that the whole condition requires, which every candidate already fulfils.
         """
         if rows and type(rows[0]) is SpooledRow:  # The rows of one response are all spooled, or none is.
-            return [row for row in rows if isinstance(row, SpooledRow) and row.place is not None]
+            return [row for row in rows if isinstance(row, SpooledRow) and row.part is not None]
         if len(rows) > _LOOP_ROWS_MAX:
             return run_blocking(self._test_rows, rows, unconfirmed)
         return self._test_rows(rows, unconfirmed)

@@ -14,7 +14,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS
 from pynori.api.records import ReceivedDocument
-from pynori.api.spool import Place, Spool
+from pynori.api.spool import Part, Spool
 from pynori.errors import DocumentDoesNotFit
 
 _UNREAD: Any = object()
@@ -84,17 +84,17 @@ class SpooledRow[T](Row[T], eq=False, kw_only=True):
     """A candidate that has been tested, and whose `text` is empty. Each use of its document reads that again."""
 
     spool: Spool
-    place: Place | None  # None if it does not match, and its document is gone
+    part: Part | None  # None if it does not match, and its document is gone
     keys: Sequence[object]  # the sort keys of its selection
     ranks: tuple[tuple[Any, ...], ...]  # what each of them makes of it
 
     @property
     def size_bytes(self) -> int:
-        return self.place[1] if isinstance(self.place, tuple) else len(self.place or b"")
+        return 0 if self.part is None else self.part[2]
 
     def whole(self) -> Row[T]:
-        assert self.place is not None
-        return Row(self._documents, msgspec.Raw(self.spool.read(self.place)))
+        assert self.part is not None
+        return Row(self._documents, msgspec.Raw(self.spool.read_part(self.part)))
 
     @property
     def stored(self) -> ReceivedDocument:
