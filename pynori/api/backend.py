@@ -406,6 +406,13 @@ class Backend(ABC):
     def ask(self, questions: Sequence[Question]) -> Sequence[Response]:
         """Answer some questions with one request. `read_answer` reads each response."""
 
+    def find_directly(self, collection: str, plan_json: bytes, skip: int) -> tuple[Sequence[Stored], int] | None:
+        """Run a short find (`documents/finds.py`) in the caller's thread, and return its results and its total.
+
+        Return None if it has to be sent as a query, which can build an index, wait, and be cancelled.
+        """
+        return None
+
     def ask_json(self, body: bytes) -> bytes:
         """Return the JSON of the whole response to a body of `POST /queries`."""
         (response,) = self.ask([Query(body)])

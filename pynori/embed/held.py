@@ -53,6 +53,7 @@ from pynori.documents.watching import changes_after, needed_after
 from pynori.documents.wire import ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
 from pynori.embed.expiry import EmbeddedExpiry
+from pynori.embed.finds import find_briefly
 from pynori.embed.folder_record import read_record
 from pynori.embed.ids import NewIds
 from pynori.embed.lost_folder import from_commit
@@ -277,6 +278,13 @@ class Held(Backend):
     def head(self, id: str) -> StoredDocument | None:
         self.expiry.settle()
         return self._reader.head(id)
+
+    def find_directly(self, collection: str, plan_json: bytes, skip: int) -> tuple[list[StoredDocument], int] | None:
+        try:
+            self.expiry.settle()
+            return find_briefly(self.store, collection, plan_json, skip, inline_read.budget)
+        except EngineError as error:
+            raise from_engine(error) from error
 
     @with_our_errors
     def ask(self, questions: Sequence[Question]) -> list[Response]:

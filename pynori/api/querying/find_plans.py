@@ -14,8 +14,8 @@ from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache, reduce
-from itertools import product
+from functools import lru_cache, partial, reduce
+from itertools import count, product
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
@@ -61,9 +61,12 @@ _READINGS: Final[dict[Any, ColumnReading]] = {
     Builtin.DATETIME: ColumnReading.DATETIME,
     UUID: ColumnReading.UUID,
 }
+_OWN_OPERANDS: Final = (Any, str, bool, int, float)  # the types of the fields whose constants need no conversion
 _TIMES: Final = (ColumnReading.DATE, ColumnReading.DATETIME, ColumnReading.TIME)
 _DECIMAL_DIGITS_MAX: Final = 15  # Different decimals with no more digits are different floats.
 _DECIMAL_EXPONENT_MAX: Final = 100
+
+type Converter = Callable[[Any], Any]  # It raises NeedsClient.
 
 
 class _Field(NamedTuple):
@@ -95,6 +98,32 @@ def find_plan(
     # As in RQL and in reports, where only a query that needs an index leaves them out.
     plan.takes_archived = not keys and not all(plan.branches) and not is_narrowed_by_rql()
     return plan
+
+
+def plan_with_slots(
+    required: Sequence[FieldTest], keys: Sequence[SortKey], slot_of: Callable[[int], object]
+) -> tuple[FindPlan, dict[int, Converter | None]]:
+    """Return the plan of some tests for any values of the same types, and what makes an operand of each value.
+
+    The values are numbered in the order of the tests. Each but None is replaced by the result of `slot_of`.
+    """
+    if len(keys) > ORDER_COLUMNS_MAX:
+        raise NeedsClient
+    tests: list[Tree] = []
+    converters: dict[int, Converter | None] = {}
+    slots = count()
+    for part in required:
+        column, kind, operands, rule = _test_of(part)
+        field = _field_of(part.path)._replace(reading=column[1])
+        operands = list(operands)
+        for position, value in enumerate(part.operands):
+            slot = next(slots)
+            if value is not None:
+                is_own_operand = field.kind in _OWN_OPERANDS and type(value) in (str, int, bool)
+                converters[slot] = None if is_own_operand else partial(_operand, field)
+                operands[position] = slot_of(slot)
+        _add(tests, (column, kind, operands, rule))
+    return FindPlan([tests], order=list(map(_sort_column, keys))), converters
 
 
 def scans_always(plan: FindPlan) -> bool:
@@ -222,7 +251,7 @@ def _operand(field: _Field, value: Any) -> Any:
         return str(value) if kind is UUID else value.value
     if field.kind is Decimal and kind in (int, Decimal) and _is_short(Decimal(value)):
         return float(value)
-    if field.kind in (Any, str, bool, int, float) and (kind in (str, bool) or edits.is_json_number(value)):
+    if field.kind in _OWN_OPERANDS and (kind in (str, bool) or edits.is_json_number(value)):
         return value
     raise NeedsClient
 

@@ -7,28 +7,25 @@ each object that it receives, and asks for a longer page if too few of them matc
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
 from pynori.api.documents import Documents
-from pynori.api.edit_types import NeedsClient
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
-from pynori.api.querying.conditions import AllOf, Condition, IdAmong
-from pynori.api.querying.find_plans import encode_plan, find_plan, scans_always
+from pynori.api.querying.conditions import Condition
+from pynori.api.querying.find_shapes import find_id_test, plan_json_of
 from pynori.api.querying.lookups import SELECT_IDS, Lookup
 from pynori.api.querying.rows import Row, set_ids
 from pynori.api.querying.rql import ALWAYS, Clause
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.results import Answer
-from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.finds import ALL_MATCHES, DOUBTED, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
 
 # Candidates after a page. If there are more, its total is counted when it is used.
 COUNTED_WITH_PAGE_MAX: Final = 1_024
 _CONDITION: Final = f"{FIND_FUNCTION}({{}})"
-_PLAN_OPTIONS_SIZE_BYTES: Final = 128  # that a request adds to a plan, such as the size of its page
 _PAGE_GROWTH: Final = 4
 
 
@@ -45,8 +42,6 @@ class Reader[T](Protocol):
 
     @property
     def upper(self) -> Clause: ...
-    @property
-    def has_rql(self) -> bool: ...
     def ask(self, lookup: Lookup) -> Answer: ...
     def total_and_ids(self, lookup: Lookup) -> tuple[int, list[str]]: ...
     def found_rows(self, lookup: Lookup) -> list[Row[T]]: ...
@@ -67,29 +62,10 @@ class Finding[T]:
         self.is_total_costly = False  # That page has tried to count them, and given up.
 
     @classmethod
-    def of(cls, matching: Reader[T], keys: Sequence[SortKey] = ()) -> Finding[T] | None:
+    def of(cls, matching: Reader[T], keys: tuple[SortKey, ...] = ()) -> Finding[T] | None:
         """Return None if the matches have to be found through RQL, or need no finding at all."""
-        documents = matching.documents
-        model = documents.model
-        condition = matching.condition
-        if documents.name[:1] in ("", "@") or len(model.shapes) > 1 or model.is_tagged or model.relatives():
-            return None
-        if (
-            matching.has_rql
-            or named_ids(condition) is not None
-            or (not keys and isinstance(condition, AllOf) and not condition.operands)
-        ):
-            return None
-        try:
-            plan = find_plan(documents.root, condition, keys, lambda: matching.upper is not ALWAYS)
-            plan_json = encode_plan(plan)
-        except NeedsClient:
-            return None
-        if len(plan_json) > PLAN_SIZE_BYTES_MAX - _PLAN_OPTIONS_SIZE_BYTES or (
-            scans_always(plan) and matching.upper is not ALWAYS
-        ):
-            return None
-        return cls(matching, plan_json, keys)
+        plan_json = plan_json_of(matching.documents, matching.condition, keys, lambda: matching.upper is not ALWAYS)
+        return None if plan_json is None else cls(matching, plan_json, keys)
 
     @property
     def decides(self) -> bool:
@@ -173,9 +149,8 @@ def find_clause(plan_json: bytes) -> Clause:
 
 def named_ids(condition: Condition) -> list[str] | None:
     """Return some ids among which are all matches of a condition, if it names them. Those of a dict may be its own."""
-    required = condition.operands if isinstance(condition, AllOf) else (condition,)
-    named = (part for part in required if isinstance(part, IdAmong) and part.path.root is not Any)
-    return next((sorted(part.ids, key=_rank_of_id) for part in named), None)
+    test = find_id_test(condition)
+    return None if test is None else sorted(test.ids, key=_rank_of_id)
 
 
 def _rank_of_id(id: str) -> tuple[int, str]:

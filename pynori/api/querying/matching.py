@@ -60,7 +60,7 @@ from pynori.runtime.scheduling.waits import run_blocking
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
-_LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
+LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
 _NO_QUERY = Query(b"")
 _NO_ANSWER = Answer([])
@@ -131,10 +131,6 @@ class Matching[T]:
     @property
     def upper(self) -> Clause:
         return self._bounds.upper
-
-    @property
-    def has_rql(self) -> bool:
-        return bool(self._rql_parts)
 
     def finding(self, keys: Sequence[SortKey] = ()) -> Finding[T] | None:
         """Return what finds the matches in the order of some keys, or None if they have to be found through RQL."""
@@ -403,7 +399,7 @@ class Matching[T]:
         """
         if rows and type(rows[0]) is SpooledRow:  # The rows of one response are all spooled, or none is.
             return [row for row in rows if isinstance(row, SpooledRow) and row.part is not None]
-        if len(rows) > _LOOP_ROWS_MAX:
+        if len(rows) > LOOP_ROWS_MAX:
             return run_blocking(self._test_rows, rows, unconfirmed)
         return self._test_rows(rows, unconfirmed)
 

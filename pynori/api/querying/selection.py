@@ -36,7 +36,7 @@ from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
 from pynori.api.models import model_of
 from pynori.api.names import folded, quoted
-from pynori.api.querying import bounds, ordering, writing
+from pynori.api.querying import bounds, certain_finds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Condition, Rql, as_condition, without_rql
@@ -73,6 +73,7 @@ from pynori.api.shield import Shield
 from pynori.api.snapshot import Scan
 from pynori.api.write_order import ordered
 from pynori.documents.edits import Plan
+from pynori.documents.finds import UNCOUNTED
 from pynori.errors import (
     ConcurrencyError,
     DocumentDoesNotExist,
@@ -280,9 +281,11 @@ class Selection[T]:
 
     def all(self) -> Results[T]:
         """Return the matching objects."""
-        matching, model = self._matching(), self._documents.model
-        matching.wants_total = True
         query = self._query
+        if self._scope is None and (results := self._certain_results()) is not None:
+            return results
+        matching = self._matching()
+        matching.wants_total = True
         if query.order or query.is_paged or not matching.needs_one_query:
             rows, last_response, included, total = matching.at_one_moment(partial(self._read_page, matching))
         else:
@@ -295,9 +298,7 @@ class Selection[T]:
         answer = Answer(
             [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
         )
-        results = Results(answer, model.read, model.kind)
-        results.model = model
-        results.homes = self._documents.database.classes.homes
+        results = self._results_of(answer)
         if self._scope is not None or builtins.all(map(_fits, rows)):
             results.know(self._objects_of(rows))
         else:
@@ -305,6 +306,26 @@ class Selection[T]:
         if self._scope is not None:
             results.read_related = self._scope.related
         total.set_in(results, matching)
+        return results
+
+    def _certain_results(self) -> Results[T] | None:
+        query = self._query
+        if (page := certain_finds.read_page(self._documents, query, query.limit, COUNTED_WITH_PAGE_MAX)) is None:
+            return None
+        texts = [msgspec.Raw(version.json) for version in page.versions]
+        results = self._results_of(Answer(texts, {}, len(texts), f"find/{self._documents.name}"))
+        results.know(page.objects)
+        if page.total < UNCOUNTED:
+            results.total = page.total
+        else:
+            _Total(COUNTED_WITH_PAGE_MAX, is_late=True).set_in(results, self._matching())
+        return results
+
+    def _results_of(self, answer: Answer) -> Results[T]:
+        model = self._documents.model
+        results = Results(answer, model.read, model.kind)
+        results.model = model
+        results.homes = self._documents.database.classes.homes
         return results
 
     def _read_page(self, matching: Matching[T]) -> tuple[list[Row[T]], Answer, dict[str, msgspec.Raw], _Total]:
@@ -331,6 +352,8 @@ class Selection[T]:
     def __iter__(self) -> Iterator[T]:
         query = self._query
         is_short = query.limit is not None and query.offset + query.limit <= LOAD_DOCUMENTS_MIN
+        if is_short and self._scope is None and (page := certain_finds.read_page(self._documents, query, query.limit)):
+            return iter(page.objects)
         if is_short or self._scope is not None or running_transactions.get():  # A session keeps its objects anyway.
             return iter(self._objects(self._page))
         matching = (self._with(includes=()) if query.includes else self)._matching()
@@ -351,7 +374,12 @@ class Selection[T]:
 
     def first(self) -> T | None:
         """Return the first matching object, or `None`."""
-        return next(iter(self._objects(self._first_rows)), None)
+        query = self._query
+        page = (
+            None if self._scope is not None else certain_finds.read_page(self._documents, query, query.limit_of_first)
+        )
+        objects = self._objects(self._first_rows) if page is None else page.objects
+        return objects[0] if objects else None
 
     def _first_rows(self, matching: Matching[T]) -> list[Row[T]]:
         query = self._query
@@ -374,7 +402,10 @@ class Selection[T]:
 
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
-        return self._summary().count()
+        query = self._query
+        total = None if self._scope is not None else certain_finds.count(self._documents, query)
+        count = builtins.max(0, (self._summary().total() if total is None else total) - query.offset)
+        return count if query.limit is None else builtins.min(count, query.limit)
 
     def select(self, *fields: Field) -> Results[Document]:
         """Return only these fields of the matching documents, as dicts of JSON values and exact `Decimal`s."""

@@ -56,10 +56,9 @@ class Summary:
         find_first = partial(ordering.page, matching, (), self._criteria.offset, self._criteria.limit_of_first)
         return bool(self._summarize(matching, find_first, list))
 
-    def count(self) -> int:
-        matching = self._new_matching()
-        total = max(0, matching.count() - self._criteria.offset)
-        return total if self._criteria.limit is None else min(total, self._criteria.limit)
+    def total(self) -> int:
+        """Return the number of all matches, whatever the limit and the offset."""
+        return self._new_matching().count()
 
     def groups(self, grouping: Grouping) -> list[dict[str, Any]]:
         return self._aggregate(self._new_matching(), grouping)
