@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument, key_of
-from pynori_core.encoding import Document
-from pynori_core.values import Find
 
 from pynori.api.inline import Budget
+from pynori.documents.find_runs import begin_find, parse_plan
+from pynori.errors import InvalidQuery
 
 
 def find_briefly(
@@ -20,16 +19,11 @@ def find_briefly(
     """
     if store.conflict_counts()[0]:
         return None
-    try:
-        collection_key = key_of(collection)
-        plan = Document.from_json(plan_json)
-    except EngineError, ValueError:
-        return None
     snapshot = DocumentSnapshot(store)
     try:
         try:
-            find = Find(snapshot, collection_key, plan)
-        except ValueError:
+            find = begin_find(snapshot, key_of(collection), parse_plan(plan_json))
+        except InvalidQuery, ValueError:
             return None
         if find.wanted_columns or find.idle_number or find.step():
             return None

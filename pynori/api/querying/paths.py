@@ -13,6 +13,7 @@ which a step is looked up. A path is *fanned out* if it leads through a list, an
 
 from __future__ import annotations
 
+import inspect
 import sys
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -644,12 +645,20 @@ def _has_object_code(shape: Shape) -> bool:
     return bool(code.model_validators or code.root_validators or has_own_hook or model.__pydantic_custom_init__)
 
 
+def _has_descriptor(shape: Shape, attribute: str) -> bool:
+    """Whether a property or another descriptor of the program sets a field. A slot only stores its value."""
+    descriptor = inspect.getattr_static(shape.of, attribute, None)
+    return inspect.isdatadescriptor(descriptor) and not inspect.ismemberdescriptor(descriptor)
+
+
 def _reading_of(shape: Shape, attribute: str) -> Reading:
     """Return whether a class may change a field's stored value when it reads it, judging by its validators and
     options.
     """
     field = shape.by_attribute[attribute]
-    annotations, has_code, is_respelt = repr(field.kind), _has_object_code(shape), field.is_custom
+    annotations = repr(field.kind)
+    has_code = _has_object_code(shape) or _has_descriptor(shape, attribute)
+    is_respelt = field.is_custom
     if shape.library == "msgspec" and shape.of.__struct_config__.array_like:
         return Reading.UNKNOWN
     if shape.library == "pydantic":

@@ -79,6 +79,24 @@ def test_an_uncertain_result_is_judged_by_its_class(db: pynori.Database) -> None
         assert selection.count() == selection.limit(2).all().total == 6
 
 
+def test_a_field_with_a_descriptor_is_judged_by_its_class(db: pynori.Database) -> None:
+    class Lowering:
+        def __get__(self, instance, owner):
+            return "" if instance is None else instance._word
+
+        def __set__(self, instance, value):
+            instance._word = value.lower()
+
+    @dataclass
+    class Word:
+        text: str = Lowering()
+
+    db.collection("Words").put_many({"text": text} for text in "BacD")
+    words = db.collection(Word)
+    assert [word.text for word in words.where(words.fields.text < "b").all()] == ["a"]
+    assert [word.text for word in words.where().order_by(words.fields.text).all()] == list("abcd")
+
+
 def test_a_match_that_does_not_fit_is_reported(db: pynori.Database) -> None:
     db.collection("Items").put({"rank": 1})
     items = db.collection(Item)
