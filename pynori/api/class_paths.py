@@ -1,7 +1,7 @@
 """Lists the fields of a class and of those within it, with the places in a document at which each may be stored.
 
 A path is as in `FormerName`. A renamed field leads to its objects under each of its names. A class within itself is not
-entered again. The names that lead back to it are its *repeats*.
+entered again. The path that leads back to it is a `Repeat`.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import stored_options
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.relatives import tag_of
-from pynori.api.mapping.shapes import Shape
-from pynori.documents.classes import ANY_KEY, CLASS, FormerName, distinct
+from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.documents.classes import ANY_KEY, CLASS, FormerName, Repeat, distinct
 from pynori.documents.unique_rules import Path
 
-_PATH_COUNT_MAX: Final = 10_000  # Classes that refer to each other have exponentially many paths.
+_PATH_COUNT_MAX: Final = 2_000  # Classes that refer to each other have exponentially many paths.
 
 
 class ClassField(NamedTuple):
@@ -46,7 +46,7 @@ class _Walk:
 
     def __init__(self, kind: Any) -> None:
         self.classes: list[_Class] = []
-        self._repeats: dict[Path, set[str]] = {}  # by the path of the class that is within itself
+        self._repeats: dict[Path, set[Path]] = {}  # by the path of the class that is within itself
         waiting = [_Visit((), kind, ())]
         for visit in waiting:
             if len(waiting) > _PATH_COUNT_MAX:
@@ -59,7 +59,7 @@ class _Walk:
         path = visit.path
         for earlier, earlier_path in visit.outer:
             if earlier == option:
-                self._repeats.setdefault(earlier_path, set()).update(path[len(earlier_path) :])
+                self._repeats.setdefault(earlier_path, set()).add(path[len(earlier_path) :])
                 return []
         outer = (*visit.outer, (option, path))
         if shapes.is_mapping(option) and shapes.shape_of(option) is None:
@@ -70,16 +70,16 @@ class _Walk:
         for shape in _family_of(option):
             self.classes.append(_Class(path, shape, shape is shapes.shape_of(option)))
             for field in shape.fields:
-                for name in (field.name, *field.former_names):
+                for name in (field.name, *_former_names_of(field)):
                     if field.kind not in kinds.setdefault(name, []):
                         kinds[name].append(field.kind)
                         inner.append(_Visit((*path, name), field.kind, outer))
         return inner
 
-    def repeats_at(self, path: Path) -> tuple[str, ...]:
+    def repeats_at(self, path: Path) -> tuple[Repeat, ...]:
         """Return the repeats of the classes on the way to an object, and of its own."""
-        outer_paths = (path[:length] for length in range(len(path) + 1))
-        return tuple(sorted({name for outer_path in outer_paths for name in self._repeats.get(outer_path, ())}))
+        loops = ((depth, sorted(self._repeats.get(path[:depth], ()))) for depth in range(len(path) + 1))
+        return tuple(Repeat(depth, loop) for depth, paths in loops for loop in paths if loop)
 
 
 @lru_cache(shapes.CLASSES_CACHED)
@@ -95,8 +95,13 @@ def fields_within(kind: Any, owns_unmarked: bool) -> list[ClassField]:
         names = frozenset(field.name for field in shape.fields)
         for field in shape.fields:
             current = FormerName((*path, field.name), field.name, repeats, tag_name, tags)
-            fields.append(ClassField(current, tuple(field.former_names), names))
+            fields.append(ClassField(current, _former_names_of(field), names))
     return fields
+
+
+def _former_names_of(field: FieldShape) -> tuple[str, ...]:
+    """Return every other name from which a field is read, unless no class can have stored it under that."""
+    return field.other_names if field.has_history else ()
 
 
 def _tags_of(shape: Shape) -> tuple[str, tuple[str | int | None, ...]]:

@@ -15,7 +15,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from pynori.api.class_paths import ClassField
-from pynori.documents.classes import ANY_KEY, ClassRecord, FormerName, distinct
+from pynori.documents.classes import ANY_KEY, ClassRecord, FormerName, Repeat, distinct
+from pynori.documents.unique_rules import Path
 from pynori.errors import InvalidArgument
 
 
@@ -84,17 +85,24 @@ def _former_names_of(fields: Sequence[ClassField]) -> Iterator[FormerName]:
     return (replace(field.current, name=name) for field in fields for name in field.former_names)
 
 
-def holders_in(value: Any, path: Sequence[str], repeats: Sequence[str]) -> Iterator[dict[str, Any]]:
-    """Yield the objects at the path of a `FormerName`."""
+def holders_in(value: Any, path: Path, repeats: Sequence[Repeat], depth: int = 0) -> Iterator[dict[str, Any]]:
+    """Yield the objects at the path of a `FormerName`, within a value that `depth` of its names lead to."""
+    for holder in _objects_at(value, ()):
+        for repeat in repeats:
+            if repeat.depth == depth:
+                yield from holders_in(list(_objects_at(holder, repeat.path)), path, repeats, depth)
+        if depth == len(path):
+            yield holder
+        else:
+            yield from holders_in(list(_objects_at(holder, path[depth : depth + 1])), path, repeats, depth + 1)
+
+
+def _objects_at(value: Any, path: Path) -> Iterator[dict[str, Any]]:
     if isinstance(value, list):
         for item in value:
-            yield from holders_in(item, path, repeats)
-    if not isinstance(value, dict):
-        return
-    if not path:
+            yield from _objects_at(item, path)
+    elif isinstance(value, dict) and not path:
         yield value
-    for name, inner in value.items():
-        if path and path[0] in (name, ANY_KEY):
-            yield from holders_in(inner, path[1:], repeats)
-        elif name in repeats or ANY_KEY in repeats:
-            yield from holders_in(inner, path, repeats)
+    elif isinstance(value, dict):
+        for inner in value.values() if path[0] == ANY_KEY else [value.get(path[0])]:
+            yield from _objects_at(inner, path[1:])

@@ -27,13 +27,20 @@ class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True
     ancestors: tuple[str, ...] = ()  # the names of the classes with fields from which it derives
 
 
+class Repeat(msgspec.Struct, frozen=True, rename="pascal"):
+    """Says that the object after `depth` names of a path has objects of its own class at `path`, which have more."""
+
+    depth: int
+    path: Annotated[Path, msgspec.Meta(min_length=1)]
+
+
 class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     """Says that a class reads the field at `path` from `name` in an object that lacks it."""
 
     # A list on the way stands for its items, and ANY_KEY for the keys of a mapping.
     path: Annotated[Path, msgspec.Meta(min_length=1)]
     name: str
-    repeats: tuple[str, ...] = ()  # A class within itself puts any number of these names between those of the path.
+    repeats: tuple[Repeat, ...] = ()
     # It concerns the objects that have one of `tags` in this property, with None for a missing one. Without any, all.
     tag_name: str = CLASS
     tags: tuple[str | int | None, ...] = ()
@@ -84,7 +91,14 @@ class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
             return [replace(former, path=self.new, name=self.old[-1])]
         moved_path = self.path_after(former.path)
         stays_beside = moved_path[:-1] == self.path_after(former.path_before)[:-1]
-        return [former, replace(former, path=moved_path)] if moved_path != former.path and stays_beside else [former]
+        if moved_path == former.path or not stays_beside:
+            return [former]
+        growth = len(self.new) - len(self.old)
+        repeats = (
+            replace(repeat, depth=repeat.depth + growth) if repeat.depth >= len(self.old) else repeat
+            for repeat in former.repeats
+        )
+        return [former, replace(former, path=moved_path, repeats=tuple(repeats))]
 
     def concerns(self, former: FormerName) -> bool:
         return self.path_after(former.path) != former.path or former.path_before == self.old
@@ -109,17 +123,10 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     @property
     def exclusive_names(self) -> tuple[FormerName, ...]:
         """The pairs of names of which an object may have only one, which are any two that a field has had."""
-        pairs = list(self.former_names)
-        for pair in pairs:  # The list grows meanwhile.
-            for other in filter(pair.shares_objects_with, self.former_names):
-                if other.path == pair.path_before and other.name != pair.path[-1]:
-                    pairs += {replace(pair, name=other.name)}.difference(pairs)
-        siblings = (
-            replace(newer, path=newer.path_before, name=older.name)
-            for newer, older in combinations(self.former_names, 2)
-            if newer.name != older.name and replace(newer, name=older.name) == older
-        )
-        return distinct((*pairs, *siblings))
+        by_holder: dict[Path, list[FormerName]] = {}
+        for former in self.former_names:
+            by_holder.setdefault(former.path[:-1], []).append(former)
+        return distinct(pair for names in by_holder.values() for pair in _pairs_among(names))
 
     def merged(self, other: ClassRecord, collection: str) -> ClassRecord:
         """Return what holds after the documents of `other` have joined the collection.
@@ -167,6 +174,19 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
             old = former.path_before
             paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
         return paths - {path} or paths
+
+
+def _pairs_among(former_names: list[FormerName]) -> Iterator[FormerName]:
+    """Yield the former names of the objects at one path, and the pairs that follow from them."""
+    pairs = list(former_names)
+    for pair in pairs:  # The list grows meanwhile.
+        for other in former_names:
+            if other.path[-1] == pair.name and other.name != pair.path[-1] and pair.shares_objects_with(other):
+                pairs += {replace(pair, name=other.name)}.difference(pairs)
+    yield from pairs
+    for newer, older in combinations(former_names, 2):
+        if newer.name != older.name and replace(newer, name=older.name) == older:
+            yield replace(newer, path=newer.path_before, name=older.name)
 
 
 def _relabelling(joining: str, present: str, collection: str) -> InvalidArgument:

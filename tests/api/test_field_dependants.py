@@ -29,6 +29,8 @@ MISSING = {
     "subscription": lambda db: subscribe(db, "visits > 5"),
     "projection": lambda db: subscribe(db, "true select visits as hits"),
     "string": lambda db: subscribe(db, "visits > 5 and title != 'hits' and site.hits > 0"),
+    "quoted argument": lambda db: subscribe(db, "exists('visits')"),
+    "pattern": lambda db: db.collection("Pages").set_schema({"patternProperties": {"^visits$": {"type": "integer"}}}),
     "filter": lambda db: subscribe(db, "true filter visits > 5"),
     "loaded": lambda db: subscribe(db, "true select { seen: load(this.page).visits }", "Orders"),
     "one clause": lambda db: subscribe(db, "visits > 5 or hits > 5 select visits"),
@@ -43,6 +45,8 @@ MISSING = {
 }
 FOLLOWING = {
     "subscription": lambda db: subscribe(db, "visits > 5 or hits > 5"),
+    "quoted arguments": lambda db: subscribe(db, "exists('visits') or exists('hits')"),
+    "result of the old name": lambda db: subscribe(db, "true select hits as visits"),
     "subscription of the class": lambda db: db.subscribe("busy", Page, "hits > 5").close(),
     "subscription of another collection": lambda db: subscribe(db, "visits > 5", "Shops"),
     "subscription of another field": lambda db: subscribe(db, "revisits > 5"),
@@ -83,6 +87,13 @@ def test_a_keyword_of_a_schema_is_not_a_field(db, pages):
     pages.update(1, type="home")
     db.migrate([Migration("from a keyword", pages, Rename("type", "kind"))])
     assert pages[1] == {"visits": 10, "kind": "home"}
+
+
+def test_a_subscription_and_an_index_can_follow_a_field_into_an_object(db, pages):
+    subscribe(db, "visits > 5 or counts.visits > 5")
+    db.put_index("Busy", "map('Pages', page => ({count: page.counts?.visits}))")
+    db.migrate([Migration("into counts", pages, Rename("visits", "counts.visits"))])
+    assert pages[1] == {"counts": {"visits": 10}}
 
 
 def test_a_refused_rename_runs_after_its_obstacle_is_gone(db, pages):

@@ -7,6 +7,7 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import msgspec
+import pydantic
 import pytest
 
 import pynori
@@ -367,6 +368,29 @@ def test_a_former_name_holds_at_each_depth_of_a_class_within_itself(db):
 
 
 @dataclass
+class Person:
+    name: str = ""
+    title: str = ""
+
+
+@dataclass
+class Node:
+    title: Annotated[str, Formerly("name")] = ""
+    owner: Person | None = None
+    children: dict[str, Node] = field(default_factory=dict)
+
+
+def test_a_class_within_its_own_mapping_guards_only_its_own_objects(db):
+    nodes = db.collection("Nodes")
+    nodes.put({"name": "a", "children": {"x": {"children": {"y": {"name": "b"}}}}}, id=1)
+    typed = db.collection(Node)
+    with pytest.raises(HiddenValue):
+        nodes.update(1, {"children.x.children.y.title": ""})
+    typed.update(1, owner=Person("Ada", "Dr"), children={"name": Node(), "title": Node()})
+    assert typed[1].owner == Person("Ada", "Dr")
+
+
+@dataclass
 class Article:
     body: Annotated[Section, Formerly("text")]
 
@@ -426,6 +450,17 @@ def test_a_class_without_a_mark_records_its_former_names(db, kind):
         pages.increment(1, hits=1)
     with pytest.raises(InvalidArgument, match="which the class does not read"):
         db.collection(LaterStruct, "Pages").get(1)
+
+
+def test_a_choice_of_aliases_is_guarded_as_a_former_name_is(db):
+    class Aliased(pydantic.BaseModel):
+        hits: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("hits", "visits"))
+
+    pages = db.collection("Pages")
+    pages.put({"visits": 10}, id=1)
+    assert db.collection(Aliased, "Pages")[1].hits == 10
+    with pytest.raises(HiddenValue):
+        pages.increment(1, hits=1)
 
 
 def test_a_null_under_a_former_name_is_not_taken_for_the_default(db):

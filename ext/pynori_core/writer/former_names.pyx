@@ -11,7 +11,6 @@ The former names are among the unique rules, under the empty key (pynori/documen
 """
 
 from libc.stdint cimport uint8_t, uint32_t
-from libc.string cimport memcmp
 
 from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_byte, output_clear
 from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text
@@ -78,10 +77,13 @@ cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValu
 cdef size_t hidden_values_append(Output* output, const BlittableValue* former, const BlittableValue* value,
                                  uint32_t depth) noexcept nogil:
     """Write the JSON of the hidden values within a value that `depth` names of the path lead to, and count them."""
-    cdef BlittableValue path = member_of(former, b"Path")
-    cdef BlittableValue repeats = member_of(former, b"Repeats")
-    cdef BlittableValue step = element_of(&path, depth)
-    cdef bint is_holder = depth + 1 == blittable_count(&path)
+    return steps_follow(output, former, value, depth, root_of(NULL, 0), 0, 0)
+
+
+cdef size_t steps_follow(Output* output, const BlittableValue* former, const BlittableValue* value, uint32_t depth,
+                         BlittableValue steps, uint32_t start, uint32_t end) noexcept nogil:
+    """Do the same for the values that the `steps` from `start` to `end` lead to. An asterisk stands for any name."""
+    cdef BlittableValue step = element_of(&steps, start)
     cdef BlittableValue inner
     cdef Text name = Text(NULL, 0)
     cdef uint32_t index = 0
@@ -89,21 +91,39 @@ cdef size_t hidden_values_append(Output* output, const BlittableValue* former, c
     if value.type == BLITTABLE_ARRAY:
         for index in range(blittable_count(value)):
             inner = element_of(value, index)
-            count += hidden_values_append(output, former, &inner, depth)
+            count += steps_follow(output, former, &inner, depth, steps, start, end)
         return count
     if value.type != BLITTABLE_OBJECT:
         return 0
-    if is_holder and has_tag(former, value):
-        count = hidden_value_append(output, value, &step, member_of(former, b"Name"))
-    if is_holder and blittable_count(&repeats) == 0:
-        return count
+    if start == end:
+        return object_visit(output, former, value, depth)
+    blittable_string(&step, &name.data, &name.size)
+    if name.size != 1 or name.data[0] != c'*':
+        inner = property_named(value, &step)
+        return steps_follow(output, former, &inner, depth, steps, start + 1, end)
     while blittable_property(value, index, &name.data, &name.size, &inner) == OK:
-        if not is_holder and is_step_to(&step, name):
-            count += hidden_values_append(output, former, &inner, depth + 1)
-        elif has_step_to(&repeats, name):
-            count += hidden_values_append(output, former, &inner, depth)
+        count += steps_follow(output, former, &inner, depth, steps, start + 1, end)
         index += 1
     return count
+
+
+cdef size_t object_visit(Output* output, const BlittableValue* former, const BlittableValue* holder,
+                         uint32_t depth) noexcept nogil:
+    """Do the same for an object. Only one repeat goes on from each property, so each object is met once."""
+    cdef BlittableValue path = member_of(former, b"Path")
+    cdef BlittableValue repeats = member_of(former, b"Repeats")
+    cdef BlittableValue repeat, steps
+    cdef uint32_t index
+    cdef size_t count = 0
+    for index in range(blittable_count(&repeats)):
+        repeat = element_of(&repeats, index)
+        steps = member_of(&repeat, b"Path")
+        if member_of(&repeat, b"Depth").integer == depth and blittable_count(&steps):
+            count += steps_follow(output, former, holder, depth, steps, 0, blittable_count(&steps))
+    if depth + 1 < blittable_count(&path):
+        return count + steps_follow(output, former, holder, depth + 1, path, depth, depth + 1)
+    steps = element_of(&path, depth)
+    return count + (has_tag(former, holder) and hidden_value_append(output, holder, &steps, member_of(former, b"Name")))
 
 
 cdef bint has_tag(const BlittableValue* former, const BlittableValue* holder) noexcept nogil:
@@ -118,25 +138,6 @@ cdef bint has_tag(const BlittableValue* former, const BlittableValue* holder) no
         if (tag.type == BLITTABLE_NULL) if own_tag.type <= BLITTABLE_NULL else blittable_equal(&tag, &own_tag):
             return True
     return blittable_count(&tags) == 0
-
-
-cdef bint is_step_to(const BlittableValue* step, Text name) noexcept nogil:
-    """Return whether a name of a path stands for a property. An asterisk stands for any."""
-    cdef Text text = Text(NULL, 0)
-    blittable_string(step, &text.data, &text.size)
-    if text.size == 1 and text.data[0] == c'*':
-        return True
-    return text.size == name.size and (name.size == 0 or not memcmp(text.data, name.data, name.size))
-
-
-cdef bint has_step_to(const BlittableValue* steps, Text name) noexcept nogil:
-    cdef BlittableValue step
-    cdef uint32_t index
-    for index in range(blittable_count(steps)):
-        step = element_of(steps, index)
-        if is_step_to(&step, name):
-            return True
-    return False
 
 
 cdef bint hidden_value_append(Output* output, const BlittableValue* holder, const BlittableValue* current_name,

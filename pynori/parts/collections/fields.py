@@ -3,8 +3,8 @@
 None of them can follow by itself. A subscription on the old name would skip the renamed documents for good, and a
 schema would no longer validate the field.
 
-A schema and a clause of RQL are parsed, and pass if they have the new name too. A script cannot be analysed, so any
-occurrence of the old name as a word stops the migration, even that of another object's field.
+**Invariant:** each occurrence of the old name as a word stops the migration, unless it is known to be harmless. That is
+known of a part of the new path, and of a field in a schema or in a clause of RQL that has the new name too.
 """
 
 from __future__ import annotations
@@ -64,11 +64,20 @@ def _would_miss(dependant: Dependant, rename: FieldRename) -> bool:
         case Language.RQL:
             return _query_would_miss(parse(dependant.source), rename)
         case _:
-            return _has_words(dependant.source, rename.old)
+            return _count_old_names(_without_new_path(dependant.source, rename), rename) > 0
 
 
-def _has_words(script: str, words: Path) -> bool:
-    return all(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", script) for word in words)
+def _count_old_names(text: str, rename: FieldRename) -> int:
+    """Return how often a text has the last name of the old path as a word, or 0 if it lacks any name of that path."""
+    counts = [len(re.findall(rf"(?<!\w){re.escape(name)}(?!\w)", text)) for name in rename.old]
+    return counts[-1] if all(counts) else 0
+
+
+def _without_new_path(script: str, rename: FieldRename) -> str:
+    """The new path may end with the old name, as after a move from `city` to `address.city`."""
+    if len(rename.new) <= len(rename.old):
+        return script
+    return re.sub(r"(?<!\w)" + r"\??\.".join(map(re.escape, rename.new)) + r"(?!\w)", "", script)
 
 
 def _schema_would_miss(schema: object, rename: FieldRename) -> bool:
@@ -93,31 +102,40 @@ def _paths_in_schema(schema: object, path: Path) -> Iterator[Path]:
                     yield from _paths_in_schema(inner, (*path, name))
             else:
                 yield from _paths_in_schema(value, path)
+            if keyword == "patternProperties" and isinstance(value, dict):
+                yield from ((*path, word) for pattern in value for word in re.findall(r"\w+", pattern))
 
 
 def _query_would_miss(query: ast.Query, rename: FieldRename) -> bool:
-    select = query.select or ast.Select()
-    scripts = [declared.body for declared in query.declarations if isinstance(declared, ast.FunctionDeclaration)]
-    scripts += [select.script.text] if select.script else []
+    fields = (query.select or ast.Select()).fields
     clauses: list[list[ast.Expression]] = [
         [query.where] if query.where else [],
         [query.filter] if query.filter else [],
-        [field.expression for field in select.fields],
+        [field.expression for field in fields],
         [*query.includes, *(load.path for load in query.loads)],
     ]
-    return any(_clause_would_miss(clause, rename) for clause in clauses) or _has_words("\n".join(scripts), rename.old)
+    harmless_count = sum(_count_harmless(clause, rename) for clause in clauses)
+    harmless_count += [query.source.name, *(field.alias for field in fields)].count(rename.old[-1])
+    return _count_old_names(query.text, rename) > harmless_count
 
 
-def _clause_would_miss(clause: list[ast.Expression], rename: FieldRename) -> bool:
-    """The old path counts after any other names, since those may be an alias."""
-    nodes = (node for expression in clause for node in ast.walk(expression))
-    paths = {_names_of(node) for node in nodes if isinstance(node, ast.Path)}
+def _count_harmless(clause: list[ast.Expression], rename: FieldRename) -> int:
+    """Count the old paths in a clause that it also reads as the new one, or that end the new one.
+
+    The names before such a path may be an alias.
+    """
+    nodes = [node for expression in clause for node in ast.walk(expression)]
+    arguments = (ast.as_path(call.arguments[0]) for call in nodes if isinstance(call, ast.Call) and call.arguments)
+    quoted = (path for path in arguments if path is not None and not any(path is node for node in nodes))
+    paths = [_names_of(node) for node in (*nodes, *quoted) if isinstance(node, ast.Path)]
+    count = 0
     for path in paths:
         for start in range(len(path)):
             end = start + len(rename.old)
-            if path[start:end] == rename.old and path[:start] + rename.new + path[end:] not in paths:
-                return True
-    return False
+            is_new = path[:end][-len(rename.new) :] == rename.new and len(rename.new) > len(rename.old)
+            has_new = path[:start] + rename.new + path[end:] in paths
+            count += path[start:end] == rename.old and (is_new or has_new)
+    return count
 
 
 def _names_of(path: ast.Path) -> Path:
