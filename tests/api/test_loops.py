@@ -14,6 +14,7 @@ from pynori import limits
 from pynori.api.aio import AsyncDatabase
 from pynori.api.spool import Spool
 from pynori.errors import DocumentDoesNotFit
+from pynori.queries.results import execution
 
 TEXT = "x" * 20_000
 
@@ -28,7 +29,8 @@ class Note:
 
 @pytest.fixture(params=["memory", "joined", "server", "shards"])
 def db(request, tmp_path, server, monkeypatch) -> Iterator[pynori.Database]:
-    monkeypatch.setattr(limits, "STEP_SIZE_BYTES", 200_000)
+    for module in (limits, execution):
+        monkeypatch.setattr(module, "STEP_SIZE_BYTES", 200_000)
     if request.param == "joined":
         with pynori.open(tmp_path / "db"), pynori.open(tmp_path / "db") as database:
             yield database

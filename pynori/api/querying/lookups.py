@@ -7,7 +7,6 @@ from typing import Final
 
 import msgspec
 
-from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
@@ -36,7 +35,7 @@ class Lookup(msgspec.Struct, frozen=True):
     report: str = ""  # the JSON of a `ScanPlan`, whose groups are then the results
     index: str = ""  # the static index to query in place of the collection
     takes_any_order: bool = False  # It does not matter which of the matches that tie are on the page.
-    may_be_cut: bool = False  # The response ends after one step of results.
+    cut_size_bytes: int = 0  # If set, the results end soon after so many bytes, and are made in batches of bytes.
 
     def request(
         self, collection: str, options: Options, checks_values: bool, shard_context: tuple[str, ...] = ()
@@ -53,8 +52,8 @@ class Lookup(msgspec.Struct, frozen=True):
             parameters["plan"] = msgspec.json.encode(self.filter).decode()
         if self.report:
             parameters["report"] = self.report
-        if self.may_be_cut:
-            parameters[CUT_SIZE] = limits.STEP_SIZE_BYTES
+        if self.cut_size_bytes:
+            parameters[CUT_SIZE] = self.cut_size_bytes
         if shard_context:
             queries.add_shard_context(parameters, shard_context)
         build = queries.request if checks_values else queries.unchecked_request

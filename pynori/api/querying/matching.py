@@ -62,6 +62,7 @@ LOAD_DOCUMENTS_MIN = 64
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
+_NEVER_CUT = 2**62  # a size that no response reaches
 _NO_QUERY = Query(b"")
 _NO_ANSWER = Answer([])
 _NO_TEXT = msgspec.Raw()
@@ -192,6 +193,8 @@ class Matching[T]:
 
     def query_for(self, lookup: Lookup) -> tuple[str, Query]:
         """Return the text and the request of the query that `ask` runs."""
+        if self._loop_keys is not None and lookup.results == SELECT_IDS:
+            lookup = replace(lookup, cut_size_bytes=_NEVER_CUT)  # The database reads the document of each id.
         text, query = lookup.request(self.documents.name, self._options, bool(self._rql_parts), self._shard_context)
         assert query.members is not None
         if self.needs_index:
@@ -284,7 +287,7 @@ class Matching[T]:
 
     def for_documents(self, lookup: Lookup) -> Lookup:
         """Return a query for documents in the form in which it is sent."""
-        return lookup if self._loop_keys is None else replace(lookup, may_be_cut=True)
+        return lookup if self._loop_keys is None else replace(lookup, cut_size_bytes=limits.STEP_SIZE_BYTES)
 
     def _steps_of(self, ids: Sequence[str], count: int) -> Iterator[list[Row[T]]]:
         """Yield the documents of a loop in steps, untested and in any order. The first step has up to `count`."""
