@@ -265,8 +265,6 @@ def test_each_call_is_one_request(url, requests_of, kind):
         assert rows.where(fields.n > 30).delete() == 1
         rows.update(ids[0], tags=fields.tags.appending("b"))
         rows.update(ids[0], tags=fields.tags.removing("a"))
-        if kind is dict:  # Its first computed update reads the former names.
-            assert sent.pop(1) == "catalog"
         assert sent == ["bulk_docs/edit"] * 11 and db.get(ids[0])["tags"] == ["b"]
         stored = [(row["n"], row["s"], row["box"]["size"]) for row in db.scan(prefix="rows/")]
         assert stored == [(1, "first", 5), (20, "new", 1), (3, "new", 1), (5, "claimed", 1)]

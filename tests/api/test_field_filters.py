@@ -135,7 +135,7 @@ def test_conditions_on_ids_items_and_case_are_edited_in_one_request(url, request
         assert items.where(fields.lines.any(lambda line: line.count > 4)).update(large=True) == 1
         assert items.where(fields.name.equals_ignoring_case("SPADE")).delete() == 1
         assert items.where(~fields.tags.contains("old")).delete() == 20
-        assert sent == ["catalog", *["bulk_docs/edit"] * 5]
+        assert sent == ["bulk_docs/edit"] * 5
 
 
 def test_a_count_leaves_out_expired_documents_once_another_program_enables_expiration(late_first_sweep, url):

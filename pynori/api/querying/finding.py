@@ -85,7 +85,7 @@ class Finding[T]:
         take = end
         while True:
             rows = matching.found_rows(Lookup(self._clause(FindMode.PAGE, take, count_max)))
-            total = matching.answer.total_results % DOUBTED
+            doubt_count, total = divmod(matching.answer.total_results, DOUBTED)
             matches = matching.matches_among(rows)
             rejected_count = len(rows) - len(matches)
             # Each shard returns a page, so one of them may have lost all the rejected rows.
@@ -93,7 +93,7 @@ class Finding[T]:
                 break
             take = min(_PAGE_GROWTH * (end + rejected_count), ALL_MATCHES)
         self._note_total(total, count_max, rejected_count)
-        return self._sorted(matches)[offset:end]
+        return (self._sorted(matches) if doubt_count else matches)[offset:end]
 
     def _sorted(self, rows: list[Row[T]]) -> list[Row[T]]:
         """Give the rows that the database could not sort their places."""
