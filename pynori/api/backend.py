@@ -335,6 +335,7 @@ class Backend(ABC):
     location: str  # a folder, mem:// or an address
     is_local = False  # This process has the files open, so a read takes microseconds.
     reads_inline = False  # Its queries, loads and scans keep to the budget of an inline read (`inline.py`).
+    uses_tls = False
     is_remote = False  # It is on a server, where a check within a write is cheaper than a read before it.
     # The size of each transaction, when a call divides many writes into several.
     batch_size_bytes = limits.PUT_MANY_SIZE_BYTES

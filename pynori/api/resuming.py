@@ -1,7 +1,8 @@
 """Lets a scan go on after its snapshot is lost: when a folder's holder exits, or a server restarts or fails over.
 
 The rest comes from the current data. A scan in the order of ids continues after the last one. Any other begins again,
-and leaves out the documents that it has yielded, because a write moves a document within that order.
+and leaves out the documents that it has yielded, because a write moves a document within that order. With `skip` or
+`limit`, that would shift its window past documents that it has not yielded, so it fails instead.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ Begin = Callable[[str, int, int | None], ScanSource]  # takes `start_after`, `sk
 class _YieldedIds:
     """Notes ids in a spool, since they are needed only after a loss."""
 
-    def __init__(self) -> None:
-        self._spool = Spool()
+    def __init__(self, spool: Spool) -> None:
+        self._spool = spool
         self._places: list[Place] = []
         self._recent_ids: list[str] = []
 
@@ -48,6 +49,7 @@ class Resumable(msgspec.Struct, frozen=True):
     id_of: Callable[[Any], str]  # of what its sources yield
     loss: type[Exception]  # which a source raises when its snapshot is gone
     is_by_id: bool  # It is in the order of ids.
+    needs_cipher: bool = False  # as in `Spool`
 
     def run(self, start_after: str, skip: int, limit: int | None) -> Generator[Any]:
         """Begin the scan now, and return what its sources yield."""
@@ -57,7 +59,7 @@ class Resumable(msgspec.Struct, frozen=True):
 
     def _items(self, start_after: str, skip: int, limit: int | None) -> Generator[Any]:
         source = self.begin(start_after, skip, limit)
-        yielded_ids = _YieldedIds()
+        yielded_ids = _YieldedIds(Spool(self.needs_cipher))
         repeated_ids: set[str] = set()
         last_item = None
         count = 0
@@ -70,7 +72,7 @@ class Resumable(msgspec.Struct, frozen=True):
                         for item in iter(source.__next__, None):
                             if not self.is_by_id:
                                 id = self.id_of(item)
-                                if id in repeated_ids or count == limit:
+                                if id in repeated_ids:
                                     continue
                                 yielded_ids.add(id)
                             last_item = item
@@ -80,7 +82,8 @@ class Resumable(msgspec.Struct, frozen=True):
                     return
                 except self.loss:
                     fruitless_count += 1
-                    if fruitless_count == limits.JOIN_TRIES_MAX:
+                    loses_window = count > 0 and not self.is_by_id and (skip > 0 or limit is not None)
+                    if loses_window or fruitless_count == limits.JOIN_TRIES_MAX:
                         raise
                 if self.is_by_id and last_item is not None:
                     source = self.begin(self.id_of(last_item), 0, None if limit is None else limit - count)

@@ -3,7 +3,8 @@
 Reading ahead lets a loop keep its snapshot for any length of time, without the database having to hold one.
 
 The file has no name, so it ends with the process. It is encrypted whenever PyNaCl is installed, as it is for every
-encrypted folder, and its key exists only in memory. What the disk cannot take stays in memory.
+encrypted folder, and its key exists only in memory. Without PyNaCl, what has come over TLS stays in memory, since its
+server may encrypt it. So does what the disk cannot take.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ _FREE_SIZE_BYTES_MIN: Final = 256 * limits.MIB  # is left to others, since a dat
 class Spool:
     """Keeps records of bytes. One thread may add them while another reads."""
 
-    def __init__(self) -> None:
+    def __init__(self, needs_cipher: bool = False) -> None:
+        self._needs_cipher = needs_cipher
         self._descriptor: int | None = None  # until the first record
         self._key = b""  # is empty if the file is not encrypted
         self._size_bytes = 0
@@ -75,6 +77,8 @@ class Spool:
 
     def _append(self, record: bytes) -> Place:
         descriptor = self._open() if self._descriptor is None else self._descriptor
+        if self._needs_cipher and not self._key:
+            raise OSError(errno.ENOTSUP, "the file cannot be encrypted")
         offset = self._size_bytes
         if offset >= self._checked_size_bytes:
             disk = os.fstatvfs(descriptor)

@@ -92,6 +92,7 @@ class ServerBackend(Backend):
         given, self.name = read_addresses(addresses)
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)
+        self.uses_tls = self.router.uses_tls
         self._options = options
         self._root = database_path(self.name, "")
         self._cache = Cache(self.router, options.cache, self.changes_after)

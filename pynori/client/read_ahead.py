@@ -23,18 +23,18 @@ from pynori.runtime.scheduling.waits import run_blocking
 PERIOD_MS: Final = 10_000  # well within the patience of a server (IDLE_TIMEOUT_MS), and of usual proxies
 
 
-def read_ahead(pieces: Generator[bytes], check_open: Callable[[], None]) -> Generator[bytes]:
+def read_ahead(pieces: Generator[bytes], check_open: Callable[[], None], spool: Spool) -> Generator[bytes]:
     """Return the same pieces, for a caller of any pace. `check_open` raises once they are of no more use."""
-    watched = _Response(pieces, check_open).pieces()
+    watched = _Response(pieces, check_open, spool).pieces()
     next(watched)  # From here on, closing the generator closes the response.
     return watched
 
 
 class _Response:
-    def __init__(self, pieces: Generator[bytes], check_open: Callable[[], None]) -> None:
+    def __init__(self, pieces: Generator[bytes], check_open: Callable[[], None], spool: Spool) -> None:
         self._pieces = pieces
         self._check_open = check_open
-        self._spool = Spool()
+        self._spool = spool
         # The pieces that were read ahead, and the error that followed them. None says that `_reading` is free again.
         self._ahead: SimpleQueue[Place | Exception | None] = SimpleQueue()
         self._reading = threading.Lock()

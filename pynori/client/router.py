@@ -83,6 +83,7 @@ class Router:
         self.nodes: list[Node] = []
         self._shards: ShardTable | None = None
         self._name = name
+        self.uses_tls = any(address.scheme == "https" for address in given)
         self.is_strong = False  # by the latest topology or ticket
         self._is_multi_master = False
         self._is_converting = False

@@ -26,6 +26,7 @@ from pynori.api.query_guards import ALL_DOCUMENTS
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.api.resuming import Resumable
 from pynori.api.snapshot import SCAN_COUNT_MAX, Scan
+from pynori.api.spool import Spool
 from pynori.client.http import database_path
 from pynori.client.ids import HILO
 from pynori.client.node import Call
@@ -94,7 +95,9 @@ def begin_scan(
         return texts
 
     is_by_id = collection is None and not newest_first
-    resumable = Resumable(begin, lambda text: _decode_id(text).metadata.id, NodesNotReachable, is_by_id)
+    resumable = Resumable(
+        begin, lambda text: _decode_id(text).metadata.id, NodesNotReachable, is_by_id, router.uses_tls
+    )
     return _JsonScan(resumable.run(start_after, skip, limit), Document.from_json, len)
 
 
@@ -126,7 +129,7 @@ def _request_texts(
     reply, _ = router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
     if reply.pieces is None:
         raise reply.error()
-    pieces = read_ahead(reply.pieces, router.check_open)
+    pieces = read_ahead(reply.pieces, router.check_open, Spool(router.uses_tls))
     texts = streamed_results(pieces)
     if not request.is_exact:
         texts = _slice((text for text in texts if _is_shown(text, collection)), skip, end)

@@ -6,6 +6,7 @@ import threading
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
+from functools import partialmethod
 
 import pytest
 
@@ -15,6 +16,7 @@ from pynori.api import queries
 from pynori.api.inline import require_thread
 from pynori.api.querying.late_count import LateCount
 from pynori.api.records import Answer, read_answer
+from pynori.embed.held import Held
 from pynori.embed.queries import EmbeddedQueries
 from pynori.queries.pipeline.stages import Pipeline
 
@@ -109,14 +111,14 @@ def test_a_plain_query_has_no_envelope_and_the_same_answer(memory, monkeypatch):
 def threads(monkeypatch):
     """The threads in which queries have returned their responses."""
     threads = set()
-    answer = EmbeddedQueries.answer
 
-    def note_thread(*arguments):
-        response = answer(*arguments)
-        threads.add(threading.current_thread())
+    def note_thread(self, answer, *arguments):
+        if (response := answer(self, *arguments)) is not None:
+            threads.add(threading.current_thread())
         return response
 
-    monkeypatch.setattr(EmbeddedQueries, "answer", note_thread)
+    for owner, name in (EmbeddedQueries, "answer"), (Held, "find_directly"):
+        monkeypatch.setattr(owner, name, partialmethod(note_thread, getattr(owner, name)))
     return threads
 
 

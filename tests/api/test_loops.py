@@ -13,8 +13,9 @@ import pynori
 from pynori import limits
 from pynori.api.aio import AsyncDatabase
 from pynori.api.spool import Spool
-from pynori.errors import DocumentDoesNotFit
+from pynori.errors import BadRequest, DocumentDoesNotFit
 from pynori.queries.results import execution
+from pynori.security import sodium
 
 TEXT = "x" * 20_000
 
@@ -142,3 +143,12 @@ def test_a_spool_is_encrypted_and_falls_back_to_memory(monkeypatch, tmp_path):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     spool = Spool()
     assert spool.read(spool.add(b"secret")) == b"secret"
+
+
+def test_a_spool_writes_nothing_that_it_must_but_cannot_encrypt(monkeypatch):
+    def lacking():
+        raise BadRequest("PyNaCl is not installed")
+
+    monkeypatch.setattr(sodium, "sodium", lacking)
+    assert Spool(needs_cipher=True).add(b"secret") == b"secret"
+    assert Spool().add(b"plain") == (0, 5)

@@ -6,6 +6,7 @@ import pytest
 
 import pynori
 from pynori.client import read_ahead
+from pynori.errors import NodesNotReachable
 from tests.sharding.databases import running_cluster
 from tests.strong.clusters import STRONG
 from tests.waiting import wait_until
@@ -52,7 +53,9 @@ def test_a_scan_goes_on_after_a_restart_and_a_failover(cluster, monkeypatch):
     with pynori.open(f"{cluster.nodes[0].url}/{database.name}", topology_cache=False) as db:
         ids = fill(db)
         rows = db.collection("Rows")
-        scans = [iter(rows), db.scan(prefix="rows/", skip=2, limit=COUNT - 5), db.scan(collection="Rows", limit=300)]
+        scans = [iter(rows), db.scan(prefix="rows/", skip=2, limit=COUNT - 5)]
+        window = db.scan(collection="Rows", limit=300)
+        next(window)
         seen = [[next(scan).id for _ in range(5)] for scan in scans]
         rows.update(ids[0], touched=True)
         rows.update(ids[350], touched=True)
@@ -62,6 +65,8 @@ def test_a_scan_goes_on_after_a_restart_and_a_failover(cluster, monkeypatch):
             node.start()
         for scan, seen_ids in zip(scans, seen, strict=True):
             seen_ids += [row.id for row in scan]
-        assert seen == [[*ids[:350], *ids[351:], ids[350]], ids[2:-3], ids[:300]]
+        assert seen == [[*ids[:350], *ids[351:], ids[350]], ids[2:-3]]
+        with pytest.raises(NodesNotReachable):  # Writes would shift its window past documents that it has not yielded.
+            list(window)
     wait_until(lambda: not is_watching())
     cluster.nodes[0].start()

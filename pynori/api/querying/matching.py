@@ -308,7 +308,7 @@ class Matching[T]:
     def _spooled(self, rows: list[Row[T]], matches: list[Row[T]]) -> list[Row[T]]:
         """Return some tested rows without their documents. Those of the `matches` among them go to the spool."""
         keys = self._loop_keys or ()
-        spool = self._known.spool = self._known.spool or Spool()
+        spool = self._known.spool = self._known.spool or Spool(self.documents.database.backend.uses_tls)
         set_ids(rows)
         parts = dict(zip(matches, spool.add_parts([row.text for row in matches]), strict=True))
         return [
