@@ -79,7 +79,8 @@ def declare(database: Connected, declaration: Declaration | FormerNames) -> None
             for successor in entry.classes.successors_of(declaration):
                 entry = _store_successor(database, successor, entry)
     else:
-        database.classes.record_former_names(declaration.model, collection, entry.classes)
+        classes = database.classes.record_former_names(declaration.model, collection, entry.classes)
+        entry = replace(entry, classes=classes)
     _follow_renames(database, collection, entry)
 
 
@@ -91,8 +92,13 @@ def _follow_renames(database: Connected, collection: str, entry: CatalogEntry) -
                 if not entry.has(successor.with_defaults_of(entry.stored_form(successor))):
                     entry = _store_successor(database, successor, entry)
     for rule in entry.rules:
-        if rule.with_later_names(entry.rules) != rule:
+        if _with_all_names(rule, entry) != rule:
             entry = _store_rule(database, rule, entry)
+
+
+def _with_all_names(rule: UniqueRule, entry: CatalogEntry) -> UniqueRule:
+    """Return a rule with the other names of its fields that the catalog knows, whoever has declared the rule."""
+    return entry.classes.with_former_paths(rule).with_later_names(entry.rules)
 
 
 def declare_successor(database: Connected, successor: UniqueRule) -> None:
@@ -115,7 +121,7 @@ def _store_rule(database: Connected, declared: UniqueRule, entry: CatalogEntry) 
     is_own = False  # This call has added the rule, so it may take it back.
     for _ in range(limits.UPDATE_TRIES_MAX):  # Another program's failed check may remove the rule meanwhile.
         stored = entry.stored_form(declared)
-        rule = (declared if stored is None else stored.widened_by(declared)).with_later_names(entry.rules)
+        rule = _with_all_names(declared if stored is None else stored.widened_by(declared), entry)
         if rule.is_interpreted and not (stored is not None and stored.is_interpreted):
             if (model := database.declaring_models.get(declared)) is None:  # It is left to a program with the class.
                 rule = replace(rule, is_interpreted=False)

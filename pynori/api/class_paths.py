@@ -1,11 +1,14 @@
 """Lists the fields of a class and of those within it, with the places in a document at which each may be stored.
 
 A path is as in `FormerName`. A renamed field leads to its objects under each of its names. A class within itself is not
-entered again. The path that leads back to it is a `Repeat`.
+entered again. The path that leads back to it is a `Repeat`. Only the classes that lead to a former name are entered,
+since a large model has far more paths than classes.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, get_args
@@ -13,12 +16,12 @@ from typing import Any, Final, NamedTuple, get_args
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import stored_options
 from pynori.api.mapping.history import marks_of
-from pynori.api.mapping.relatives import tag_of
+from pynori.api.mapping.relatives import has_base, tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.documents.classes import ANY_KEY, CLASS, FormerName, Repeat, distinct
 from pynori.documents.unique_rules import Path
 
-_PATH_COUNT_MAX: Final = 2_000  # Classes that refer to each other have exponentially many paths.
+_PATH_COUNT_MAX: Final = 10_000  # Classes that all refer to each other have exponentially many paths.
 
 
 class ClassField(NamedTuple):
@@ -30,78 +33,101 @@ class ClassField(NamedTuple):
 
 
 class _Class(NamedTuple):
-    path: Path
     shape: Shape
     is_declared: bool  # It is not a subclass of the one in the annotation.
 
 
-class _Visit(NamedTuple):
-    path: Path
-    kind: Any
-    outer: tuple[tuple[Any, Path], ...]  # the annotations on the way, each with its path
+@lru_cache(shapes.CLASSES_CACHED)
+def fields_within(kind: Any, owns_unmarked: bool, recorded_paths: frozenset[Path]) -> list[ClassField]:
+    """Return the fields of the objects that lead to a former name, or lie on the way to one of `recorded_paths`.
+
+    `owns_unmarked` says whether a document without a mark may be of the declared class.
+    """
+    walk = _Walk(kind, recorded_paths)
+    fields = []
+    for path, classes in walk.classes.items():
+        repeats = walk.repeats_at(path)
+        declared_count = walk.declared_counts[path]
+        for shape, is_declared in classes:
+            tag_name, tags = _tags_of(shape)
+            if is_declared and (owns_unmarked or path):
+                # Each object at the path of a sole base class has its fields, even that of a subclass that is unknown.
+                is_sole_base = declared_count == 1 and tag_name == CLASS and not has_base(shape.of)
+                tags = () if is_sole_base else (*tags, None)
+            names = frozenset(field.name for field in shape.fields)
+            for field in shape.fields:
+                current = FormerName((*path, field.name), field.name, repeats, tag_name, tags)
+                fields.append(ClassField(current, _former_names_of(shape, field), names))
+    return fields
 
 
 class _Walk:
     """Finds the classes at each path of one annotation, shallow ones first."""
 
-    def __init__(self, kind: Any) -> None:
-        self.classes: list[_Class] = []
+    def __init__(self, kind: Any, recorded_paths: frozenset[Path]) -> None:
+        self.classes: dict[Path, list[_Class]] = {}
+        self.declared_counts: Counter[Path] = Counter()  # including the classes that are not entered
         self._repeats: dict[Path, set[Path]] = {}  # by the path of the class that is within itself
-        waiting = [_Visit((), kind, ())]
-        for visit in waiting:
-            if len(waiting) > _PATH_COUNT_MAX:
+        self._leading = _classes_leading_to_former_names(kind)
+        self._recorded = {path[:length] for path in recorded_paths for length in range(len(path))}
+        waiting = list(_classes_in(kind, ()))
+        for path, found in waiting:
+            if len(self.classes) > _PATH_COUNT_MAX:
                 break
-            for option in stored_options(visit.kind):
-                waiting += self._enter(visit, option)
+            if self._enter(path, found):
+                for field in found.shape.fields:
+                    for name in (field.name, *_former_names_of(found.shape, field)):
+                        waiting += _classes_in(field.kind, (*path, name))
 
-    def _enter(self, visit: _Visit, option: Any) -> list[_Visit]:
-        """Note the classes of one member of an annotation, and return the annotations within it."""
-        path = visit.path
-        for earlier, earlier_path in visit.outer:
-            if earlier == option:
-                self._repeats.setdefault(earlier_path, set()).add(path[len(earlier_path) :])
-                return []
-        outer = (*visit.outer, (option, path))
-        if shapes.is_mapping(option) and shapes.shape_of(option) is None:
-            return [_Visit((*path, ANY_KEY), shapes.item_of(option), outer)]
-        item_count = max(1, len(get_args(shapes.bare(option)))) if shapes.is_sequence(option) else 0  # for a tuple
-        inner = [_Visit(path, shapes.item_of(option, position), outer) for position in range(item_count)]
-        kinds: dict[str, list[Any]] = {}
-        for shape in _family_of(option):
-            self.classes.append(_Class(path, shape, shape is shapes.shape_of(option)))
-            for field in shape.fields:
-                for name in (field.name, *_former_names_of(field)):
-                    if field.kind not in kinds.setdefault(name, []):
-                        kinds[name].append(field.kind)
-                        inner.append(_Visit((*path, name), field.kind, outer))
-        return inner
+    def _enter(self, path: Path, found: _Class) -> bool:
+        """Note a class at a path, and return whether to go on with its fields."""
+        self.declared_counts[path] += found.is_declared
+        for outer_path in (path[:length] for length in range(len(path))):
+            if any(found.shape is outer.shape for outer in self.classes.get(outer_path, ())):
+                self._repeats.setdefault(outer_path, set()).add(path[len(outer_path) :])
+                return False
+        is_wanted = found.shape in self._leading or path in self._recorded
+        if not is_wanted or found in self.classes.get(path, ()):
+            return False
+        self.classes.setdefault(path, []).append(found)
+        return True
 
     def repeats_at(self, path: Path) -> tuple[Repeat, ...]:
         """Return the repeats of the classes on the way to an object, and of its own."""
         loops = ((depth, sorted(self._repeats.get(path[:depth], ()))) for depth in range(len(path) + 1))
-        return tuple(Repeat(depth, loop) for depth, paths in loops for loop in paths if loop)
+        return tuple(Repeat(depth, loop) for depth, paths in loops for loop in paths)
 
 
-@lru_cache(shapes.CLASSES_CACHED)
-def fields_within(kind: Any, owns_unmarked: bool) -> list[ClassField]:
-    """`owns_unmarked` says whether a document without a mark may be of the declared class."""
-    walk = _Walk(kind)
-    fields = []
-    for path, shape, is_declared in walk.classes:
-        tag_name, tags = _tags_of(shape)
-        if is_declared and (owns_unmarked or path):
-            tags += (None,)
-        repeats = walk.repeats_at(path)
-        names = frozenset(field.name for field in shape.fields)
-        for field in shape.fields:
-            current = FormerName((*path, field.name), field.name, repeats, tag_name, tags)
-            fields.append(ClassField(current, _former_names_of(field), names))
-    return fields
+def _classes_leading_to_former_names(kind: Any) -> set[Shape]:
+    """Return the classes within an annotation that have a former name, or contain one that does."""
+    holders: dict[Shape, list[Shape]] = {found.shape: [] for _, found in _classes_in(kind, ())}  # of each class
+    listed = list(holders)
+    for shape in listed:
+        for inner in {found.shape for field in shape.fields for _, found in _classes_in(field.kind, ())}:
+            if inner not in holders:
+                listed.append(inner)
+            holders.setdefault(inner, []).append(shape)
+    leading = [shape for shape in listed if any(_former_names_of(shape, field) for field in shape.fields)]
+    for shape in leading:
+        leading += set(holders[shape]).difference(leading)
+    return set(leading)
 
 
-def _former_names_of(field: FieldShape) -> tuple[str, ...]:
-    """Return every other name from which a field is read, unless no class can have stored it under that."""
-    return field.other_names if field.has_history else ()
+def _classes_in(kind: Any, path: Path, outer: tuple[Any, ...] = ()) -> Iterator[tuple[Path, _Class]]:
+    """Yield the classes of an annotation and of its items, with their subclasses and the paths of their objects."""
+    for option in (option for option in stored_options(kind) if option not in outer):
+        if shapes.is_mapping(option) and shapes.shape_of(option) is None:
+            yield from _classes_in(shapes.item_of(option), (*path, ANY_KEY), (*outer, option))
+        elif shapes.is_sequence(option):
+            for position in range(max(1, len(get_args(shapes.bare(option))))):  # A tuple has several.
+                yield from _classes_in(shapes.item_of(option, position), path, (*outer, option))
+        for shape in _family_of(option):
+            yield path, _Class(shape, shape is shapes.shape_of(option))
+
+
+def _former_names_of(shape: Shape, field: FieldShape) -> tuple[str, ...]:
+    """Return every other name under which a class may have stored a field. That of another field is only a default."""
+    return tuple(name for name in field.other_names if name not in shape.shared_names) if field.has_history else ()
 
 
 def _tags_of(shape: Shape) -> tuple[str, tuple[str | int | None, ...]]:

@@ -105,9 +105,9 @@ class Classes:
         self._refuse_unread_names(model, collection, record)
         self._update(collection, record, partial(self._with_own_names, model, collection, only_reused=True))
 
-    def record_former_names(self, model: Model[Any], collection: str, record: ClassRecord) -> None:
+    def record_former_names(self, model: Model[Any], collection: str, record: ClassRecord) -> ClassRecord:
         """Record those of a class that the program has opened, before it writes the collection in any way."""
-        self._update(collection, record, lambda stored: with_former_names(stored, _fields_of(model, stored)))
+        return self._update(collection, record, lambda stored: with_former_names(stored, _fields_of(model, stored)))
 
     def opened_for(self, value: object, collection: str) -> Any:
         """Return the class or union with which the program has opened a collection for an object, or else its class."""
@@ -265,7 +265,7 @@ def _fields_of(model: Model[Any], record: ClassRecord) -> list[ClassField]:
         if model.declared_base is not None:
             record = _with_declared_base(record, model.declared_base)
         owns_unmarked = find_unmarked(model, model.name, record, model.declared_base is not None).is_readable
-    return fields_within(model.kind, owns_unmarked)
+    return fields_within(model.kind, owns_unmarked, frozenset(former.path for former in record.former_names))
 
 
 def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:

@@ -15,8 +15,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from pynori.api.class_paths import ClassField
-from pynori.documents.classes import ANY_KEY, ClassRecord, FormerName, Repeat, distinct
-from pynori.documents.unique_rules import Path
+from pynori.documents.classes import ANY_KEY, ClassRecord, FormerName, distinct
 from pynori.errors import InvalidArgument
 
 
@@ -29,7 +28,7 @@ class UnreadName(NamedTuple):
     def is_in(self, document: Any) -> bool:
         """Return whether the class would miss a value of a document."""
         missed = self.missed
-        for holder in holders_in(document, missed.path[:-1], missed.repeats):
+        for holder in holders_in(document, missed):
             lacks_field = holder.keys().isdisjoint((missed.path[-1], *self.read_names))
             if lacks_field and missed.name in holder and missed.is_about(holder):
                 return True
@@ -85,24 +84,17 @@ def _former_names_of(fields: Sequence[ClassField]) -> Iterator[FormerName]:
     return (replace(field.current, name=name) for field in fields for name in field.former_names)
 
 
-def holders_in(value: Any, path: Path, repeats: Sequence[Repeat], depth: int = 0) -> Iterator[dict[str, Any]]:
-    """Yield the objects at the path of a `FormerName`, within a value that `depth` of its names lead to."""
-    for holder in _objects_at(value, ()):
-        for repeat in repeats:
-            if repeat.depth == depth:
-                yield from holders_in(list(_objects_at(holder, repeat.path)), path, repeats, depth)
-        if depth == len(path):
-            yield holder
-        else:
-            yield from holders_in(list(_objects_at(holder, path[depth : depth + 1])), path, repeats, depth + 1)
-
-
-def _objects_at(value: Any, path: Path) -> Iterator[dict[str, Any]]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _objects_at(item, path)
-    elif isinstance(value, dict) and not path:
-        yield value
-    elif isinstance(value, dict):
-        for inner in value.values() if path[0] == ANY_KEY else [value.get(path[0])]:
-            yield from _objects_at(inner, path[1:])
+def holders_in(document: Any, former: FormerName) -> Iterator[dict[str, Any]]:
+    """Yield the objects at the path of a former name, whatever their class."""
+    steps = former.steps
+    waiting = [(document, {0})]
+    while waiting:
+        value, states = waiting.pop()
+        if isinstance(value, list):
+            waiting += [(item, states) for item in value]
+        elif isinstance(value, dict):
+            if len(former.path) - 1 in states:
+                yield value
+            for name, inner in value.items() if steps else ():
+                if later := {after for before, step, after in steps if before in states and step in (name, ANY_KEY)}:
+                    waiting.append((inner, later))

@@ -15,6 +15,7 @@ from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
 
 ANY_KEY: Final = "*"
+STATE_COUNT_MAX: Final = 64  # of `FormerName.steps`. The writer keeps a set of them in one word.
 CLASS: Final = "@class"  # the property with the mark of an object
 
 
@@ -56,6 +57,22 @@ class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tru
             return "a function"
         return f"Rename({'.'.join(self.path_before)!r}, {'.'.join(self.path)!r})"
 
+    @property
+    def steps(self) -> list[tuple[int, str, int]]:
+        """The steps of an automaton that finds the objects with the field: a state, a name, and the next state.
+
+        It begins in state 0, and the objects are those in state `len(path) - 1`. A repeat is left out if it would
+        need more states than the writer has.
+        """
+        steps = [(depth, name, depth + 1) for depth, name in enumerate(self.path[:-1])]
+        state_count = len(self.path)
+        for repeat in self.repeats:
+            inner_states = range(state_count, state_count + len(repeat.path) - 1)
+            if 0 <= repeat.depth < len(self.path) and inner_states.stop <= STATE_COUNT_MAX:
+                steps += zip((repeat.depth, *inner_states), repeat.path, (*inner_states, repeat.depth), strict=True)
+                state_count = inner_states.stop
+        return steps
+
     def is_about(self, holder: Mapping[str, Any]) -> bool:
         """Return whether an object at its path is of a class that it concerns."""
         return not self.tags or holder.get(self.tag_name) in self.tags
@@ -70,8 +87,8 @@ class FormerName(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tru
             f"would have both '{'.'.join(self.path)}' and its former name '{self.name}', which hides a value. "
             f"Use Formerly, or migrate with {self.migration}."
         )
-        objects = {"Repeats": self.repeats, "TagName": self.tag_name, "Tags": self.tags}
-        return {"Path": self.path, "Name": self.name, **objects, "Refusal": refusal}
+        objects = {"Steps": self.steps, "Goal": len(self.path) - 1, "TagName": self.tag_name, "Tags": self.tags}
+        return {"Field": self.path[-1], "Name": self.name, **objects, "Refusal": refusal}
 
 
 class FieldRename(msgspec.Struct, frozen=True, rename="pascal"):
@@ -159,13 +176,27 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
                 raise _relabelling(self.bases[0].name, name, collection)
 
     def successors_of(self, rule: UniqueRule) -> Iterator[UniqueRule]:
-        """Yield a rule under the names that the classes write, if those differ."""
+        """Yield a rule with the former names that it lacks, and under the names that the classes write."""
+        if (widened := self.with_former_paths(rule)) != rule:
+            yield widened
         for paths in product(*map(self.later_paths, rule.paths)):
             if paths != rule.paths and len(set(paths)) == len(paths):
                 new_paths = dict(zip(rule.paths, paths, strict=True))
                 # Each name on a path is read by itself, so a document may mix the old and the new ones.
                 mixed = {new: product(*zip(new, old, strict=True)) for old, new in new_paths.items()}
                 yield rule.renamed(new_paths).with_other_paths(mixed)
+
+    def with_former_paths(self, rule: UniqueRule) -> UniqueRule:
+        """Return a rule that also reads its fields from the paths that they have had."""
+        readings = rule.readings_by_path
+        former_names = self.exclusive_names
+        for path in rule.paths:
+            paths = [path]
+            for former in former_names:  # Those of outer fields come first.
+                length = len(former.path)
+                paths += [former.path_before + known[length:] for known in paths if known[:length] == former.path]
+            readings[path] = readings[path].with_paths(other for other in paths if other not in rule.paths)
+        return rule.with_readings(readings)
 
     def later_paths(self, path: Path) -> set[Path]:
         """Return the paths under which the classes write a field that has or had this one."""

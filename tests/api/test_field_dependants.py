@@ -96,6 +96,13 @@ def test_a_subscription_and_an_index_can_follow_a_field_into_an_object(db, pages
     assert pages[1] == {"counts": {"visits": 10}}
 
 
+def test_a_keyword_of_a_query_is_not_a_field(db, pages):
+    pages.update(1, {"from": "ada", "id": "x"})
+    subscribe(db, "id() != null")
+    db.migrate([Migration("a", pages, Rename("from", "sender")), Migration("b", pages, Rename("id", "key"))])
+    assert pages[1] == {"visits": 10, "sender": "ada", "key": "x"}
+
+
 def test_a_refused_rename_runs_after_its_obstacle_is_gone(db, pages):
     subscribe(db, "visits > 5")
     with pytest.raises(MissedRename):

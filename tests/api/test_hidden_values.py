@@ -1,7 +1,7 @@
 """No write hides the value that a document has under a former name of a field, and no class overlooks it."""
 
 import warnings
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from typing import Annotated, TypedDict
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -459,6 +459,79 @@ def test_a_choice_of_aliases_is_guarded_as_a_former_name_is(db):
     pages = db.collection("Pages")
     pages.put({"visits": 10}, id=1)
     assert db.collection(Aliased, "Pages")[1].hits == 10
+    with pytest.raises(HiddenValue):
+        pages.increment(1, hits=1)
+
+
+def test_an_alias_that_names_another_field_is_no_former_name(db):
+    class User(pydantic.BaseModel):
+        login: str
+        title: str = pydantic.Field(validation_alias=pydantic.AliasChoices("title", "login"))
+
+    users = db.collection(User)
+    users.put(User(login="ada"), id=1)
+    users.put(User(login="bob", title="Bob"), id=1)
+    assert db.get("users/1") == {"login": "bob", "title": "Bob"}
+
+
+@dataclass
+class Number:
+    value: Annotated[int, Formerly("amount")] = 0
+
+
+@dataclass
+class Sum:
+    left: Sum | Product | Number
+    right: Sum | Product | Number
+
+
+@dataclass
+class Product:
+    left: Sum | Product | Number
+    right: Sum | Product | Number
+
+
+def test_a_deep_document_of_classes_within_each_other_is_guarded(db):
+    def chain(leaf):
+        for depth in range(60):
+            leaf = {"@class": ["Sum", "Product"][depth % 2], "left": leaf, "right": {"@class": "Number"}}
+        return {"left": leaf, "right": {"@class": "Number"}}
+
+    sums = db.collection("Sums")
+    sums.put(chain({"@class": "Number", "amount": 1}), id=1)
+    db.collection(Sum).put(Sum(Number(), Number()), id=2)
+    sums.update(1, note="Each object is visited once.")
+    with pytest.raises(HiddenValue):
+        sums.put(chain({"@class": "Number", "amount": 1, "value": 0}), id=1)
+
+
+def test_a_former_name_is_found_in_a_large_model(db):
+    wide = make_dataclass("Wide", [(f"field{number}", int, 0) for number in range(150)])
+    middle = make_dataclass("Middle", [("section", Section)])
+    large = make_dataclass("Large", [*((f"part{number}", wide) for number in range(150)), ("middle", middle)])
+    larges = db.collection("Larges")
+    larges.put({"middle": {"section": {"length": 3}}}, id=1)
+    db.collection(large)
+    with pytest.raises(HiddenValue):
+        larges.update(1, {"middle.section.words": 0})
+
+
+@pytest.mark.parametrize("is_rule_first", [False, True])
+def test_a_rule_without_the_class_reads_a_recorded_former_name(db, is_rule_first):
+    db.collection("Pages").put({"visits": 10}, id=1)
+    if is_rule_first:
+        db.collection("Pages", unique=["hits"]).put({"hits": 1})
+    db.collection(Page).put(Page(2))
+    pages = db.collection("Pages", unique=[] if is_rule_first else ["hits"])
+    for put in lambda: pages.put({"hits": 10}), lambda: db.collection(Page).put(Page(10)):
+        with pytest.raises(DuplicateValue):
+            put()
+
+
+def test_a_former_name_holds_for_a_subclass_that_the_program_does_not_know(db):
+    pages = db.collection("Pages")
+    pages.put({"@class": "Blog", "visits": 20}, id=1)
+    db.collection(Page).put(Page())
     with pytest.raises(HiddenValue):
         pages.increment(1, hits=1)
 

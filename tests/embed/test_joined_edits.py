@@ -105,7 +105,6 @@ def test_a_call_is_one_request_and_one_commit(folder: Path, monkeypatch: pytest.
     with pynori.open(folder) as holder, pynori.open(folder) as db:
         rows = db.collection("Rows")
         rows.put({"name": "row 1", "n": 1}, id=1)
-        db.connected.classes.former_names("Rows")  # A handle reads them once.
         requests, commits = [], []
         send, execute = Channel.call, holder.backend.execute
         monkeypatch.setattr(Channel, "call", lambda *arguments: requests.append(arguments[1]) or send(*arguments))

@@ -10,10 +10,10 @@ that were hidden before the name was recorded thus stay until a migration choose
 The former names are among the unique rules, under the empty key (pynori/documents/TABLES.md).
 """
 
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_byte, output_clear
-from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text
+from pynori_core.documents cimport ITEM_FROM_INDEX, Command, CommandFailure, Item, Text, key_order
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BlittableValue, blittable_count, blittable_equal, blittable_get,
     blittable_property, blittable_string, json_write,
@@ -21,6 +21,7 @@ from pynori_core.encoding cimport (
 
 cdef enum:
     REFUSAL_HIDDEN = 31                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
+    FIRST_STATE = 1                    # the bit of state 0
 
 
 cdef inline bint is_hidden_refusal(const CommandFailure* failure) noexcept nogil:
@@ -53,7 +54,7 @@ cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValu
     cdef BlittableValue document = root_of(subject.body, subject.body_size)
     cdef Item stored
     output_clear(new_values)
-    cdef size_t new_count = hidden_values_append(new_values, former, &document, 0)
+    cdef size_t new_count = hidden_values_append(new_values, former, &document, FIRST_STATE)
     if new_count == 0:
         return OK
     cdef int code = subject_row(writer, subject, &stored)
@@ -61,7 +62,7 @@ cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValu
         return code
     document = root_of(stored.body, stored.body_size)
     output_clear(old_values)
-    cdef size_t old_count = hidden_values_append(old_values, former, &document, 0)
+    cdef size_t old_count = hidden_values_append(old_values, former, &document, FIRST_STATE)
     code = new_values.failure or old_values.failure
     if code != OK or new_count < old_count or are_same_bytes(new_values, old_values):
         return code
@@ -75,55 +76,50 @@ cdef int check_former_name(Writer* writer, Subject* subject, const BlittableValu
 
 
 cdef size_t hidden_values_append(Output* output, const BlittableValue* former, const BlittableValue* value,
-                                 uint32_t depth) noexcept nogil:
-    """Write the JSON of the hidden values within a value that `depth` names of the path lead to, and count them."""
-    return steps_follow(output, former, value, depth, root_of(NULL, 0), 0, 0)
+                                 uint64_t states) noexcept nogil:
+    """Write the JSON of the hidden values within a value, and count them. Each object is visited at most once.
 
-
-cdef size_t steps_follow(Output* output, const BlittableValue* former, const BlittableValue* value, uint32_t depth,
-                         BlittableValue steps, uint32_t start, uint32_t end) noexcept nogil:
-    """Do the same for the values that the `steps` from `start` to `end` lead to. An asterisk stands for any name."""
-    cdef BlittableValue step = element_of(&steps, start)
+    `states` has a bit for each state of the former name's automaton that the way to the value leads to.
+    """
+    cdef BlittableValue steps = member_of(former, b"Steps")
     cdef BlittableValue inner
     cdef Text name = Text(NULL, 0)
     cdef uint32_t index = 0
     cdef size_t count = 0
-    if value.type == BLITTABLE_ARRAY:
+    if states and value.type == BLITTABLE_ARRAY:
         for index in range(blittable_count(value)):
             inner = element_of(value, index)
-            count += steps_follow(output, former, &inner, depth, steps, start, end)
+            count += hidden_values_append(output, former, &inner, states)
+    if not states or value.type != BLITTABLE_OBJECT:
         return count
-    if value.type != BLITTABLE_OBJECT:
-        return 0
-    if start == end:
-        return object_visit(output, former, value, depth)
-    blittable_string(&step, &name.data, &name.size)
-    if name.size != 1 or name.data[0] != c'*':
-        inner = property_named(value, &step)
-        return steps_follow(output, former, &inner, depth, steps, start + 1, end)
-    while blittable_property(value, index, &name.data, &name.size, &inner) == OK:
-        count += steps_follow(output, former, &inner, depth, steps, start + 1, end)
+    if states & bit_of(member_of(former, b"Goal")) and has_tag(former, value):
+        count = hidden_value_append(output, former, value)
+    while blittable_count(&steps) and blittable_property(value, index, &name.data, &name.size, &inner) == OK:
+        if inner.type >= BLITTABLE_OBJECT:
+            count += hidden_values_append(output, former, &inner, states_after(&steps, states, name))
         index += 1
     return count
 
 
-cdef size_t object_visit(Output* output, const BlittableValue* former, const BlittableValue* holder,
-                         uint32_t depth) noexcept nogil:
-    """Do the same for an object. Only one repeat goes on from each property, so each object is met once."""
-    cdef BlittableValue path = member_of(former, b"Path")
-    cdef BlittableValue repeats = member_of(former, b"Repeats")
-    cdef BlittableValue repeat, steps
+cdef inline uint64_t bit_of(BlittableValue state) noexcept nogil:
+    return <uint64_t>1 << state.integer if 0 <= state.integer < 64 else 0
+
+
+cdef uint64_t states_after(const BlittableValue* steps, uint64_t states, Text name) noexcept nogil:
+    """Return the states that a property leads to. A step with an asterisk takes any."""
+    cdef BlittableValue step, step_name
+    cdef Text text = Text(NULL, 0)
+    cdef uint64_t later_states = 0
     cdef uint32_t index
-    cdef size_t count = 0
-    for index in range(blittable_count(&repeats)):
-        repeat = element_of(&repeats, index)
-        steps = member_of(&repeat, b"Path")
-        if member_of(&repeat, b"Depth").integer == depth and blittable_count(&steps):
-            count += steps_follow(output, former, holder, depth, steps, 0, blittable_count(&steps))
-    if depth + 1 < blittable_count(&path):
-        return count + steps_follow(output, former, holder, depth + 1, path, depth, depth + 1)
-    steps = element_of(&path, depth)
-    return count + (has_tag(former, holder) and hidden_value_append(output, holder, &steps, member_of(former, b"Name")))
+    for index in range(blittable_count(steps)):
+        step = element_of(steps, index)
+        step_name = element_of(&step, 1)
+        blittable_string(&step_name, &text.data, &text.size)
+        if not states & bit_of(element_of(&step, 0)):
+            continue
+        if (text.size == 1 and text.data[0] == c'*') or key_order(text.data, text.size, name.data, name.size) == 0:
+            later_states |= bit_of(element_of(&step, 2))
+    return later_states
 
 
 cdef bint has_tag(const BlittableValue* former, const BlittableValue* holder) noexcept nogil:
@@ -140,11 +136,13 @@ cdef bint has_tag(const BlittableValue* former, const BlittableValue* holder) no
     return blittable_count(&tags) == 0
 
 
-cdef bint hidden_value_append(Output* output, const BlittableValue* holder, const BlittableValue* current_name,
-                              BlittableValue former_name) noexcept nogil:
+cdef bint hidden_value_append(Output* output, const BlittableValue* former,
+                              const BlittableValue* holder) noexcept nogil:
     """A null under the current name hides a value too, whereas one under the former name is no loss."""
+    cdef BlittableValue current_name = member_of(former, b"Field")
+    cdef BlittableValue former_name = member_of(former, b"Name")
     cdef BlittableValue hidden = property_named(holder, &former_name)
-    if hidden.type <= BLITTABLE_NULL or property_named(holder, current_name).type == 0:
+    if hidden.type <= BLITTABLE_NULL or property_named(holder, &current_name).type == 0:
         return False
     json_write(output, &hidden)
     output_byte(output, c',')

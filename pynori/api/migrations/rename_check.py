@@ -16,6 +16,7 @@ from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.migrations.definitions import Migration
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.names import folded
+from pynori.documents.classes import FormerName
 from pynori.errors import InvalidArgument
 
 
@@ -54,7 +55,7 @@ def _check_recorded(backend: Backend, migration: Migration, rename: Rename, late
     following = [former for former in recorded if former.path[-1] in (final_name, rename.new[-1])]
     with backend.scan(None, collection, "", 0, None, False) as documents:
         for document in documents:
-            for holder in holders_in(document, rename.old[:-1], ()):
+            for holder in holders_in(document, FormerName(rename.new, rename.old[-1])):
                 if rename.old[-1] in holder and not any(former.is_about(holder) for former in following):
                     raise InvalidArgument(
                         f"{rename} of the migration '{migration.name}' may hide a value of '{document.id}', since no "

@@ -4,7 +4,8 @@ None of them can follow by itself. A subscription on the old name would skip the
 schema would no longer validate the field.
 
 **Invariant:** each occurrence of the old name as a word stops the migration, unless it is known to be harmless. That is
-known of a part of the new path, and of a field in a schema or in a clause of RQL that has the new name too.
+known of a part of the new path, of a field in a schema or in a clause of RQL that has the new name too, and of the
+words of RQL that name a collection, a function or a result.
 """
 
 from __future__ import annotations
@@ -115,7 +116,11 @@ def _query_would_miss(query: ast.Query, rename: FieldRename) -> bool:
         [*query.includes, *(load.path for load in query.loads)],
     ]
     harmless_count = sum(_count_harmless(clause, rename) for clause in clauses)
-    harmless_count += [query.source.name, *(field.alias for field in fields)].count(rename.old[-1])
+    calls = (node for clause in clauses for part in clause for node in ast.walk(part) if isinstance(node, ast.Call))
+    keywords = ["from", *["where"] * bool(query.where), *["select"] * bool(query.select)]
+    written_keywords = (keyword for keyword in keywords if keyword in query.text)
+    other_words = [query.source.name, *(field.alias for field in fields), *(call.name for call in calls)]
+    harmless_count += [*other_words, *written_keywords].count(rename.old[-1])
     return _count_old_names(query.text, rename) > harmless_count
 
 
