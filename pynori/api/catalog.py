@@ -163,9 +163,15 @@ def _check(database: Connected, rule: UniqueRule, is_own: bool) -> bool:
 
 def _broken_by(rule: UniqueRule, group: Duplicates) -> DuplicateValue:
     first, second, *_ = group.ids
+    advice = "List all such documents with Collection.duplicates(on=...), and change or delete the extra ones."
+    if other_names := [".".join(path) for reading in rule.readings for path in reading.other_paths]:
+        advice += (
+            f" The rule also reads {', '.join(other_names)}. If another class has a field of that name, first migrate "
+            "the renamed one with a function, and remove Formerly."
+        )
     error = DuplicateValue(
         f"{', '.join(rule.fields)} cannot be declared unique, because the documents '{first}' and '{second}' have the "
-        "same value. List all such documents with Collection.duplicates(on=...), and change or delete the extra ones.",
+        f"same value. {advice}",
         first,
         list(rule.fields),
     )

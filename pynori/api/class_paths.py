@@ -3,6 +3,9 @@
 A path is as in `FormerName`. A renamed field leads to its objects under each of its names. A class within itself is not
 entered again. The path that leads back to it is a `Repeat`. Only the classes that lead to a former name are entered,
 since a large model has far more paths than classes.
+
+The list may lack places, as of a loop within a loop, but never has an object of another class. So the writer refuses no
+valid write, and what it lets pass is refused by the next read (`mapping/former_names.py`).
 """
 
 from __future__ import annotations
@@ -16,12 +19,15 @@ from typing import Any, Final, NamedTuple, get_args
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import stored_options
 from pynori.api.mapping.history import marks_of
-from pynori.api.mapping.relatives import has_base, tag_of
+from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.documents.classes import ANY_KEY, CLASS, FormerName, Repeat, distinct
 from pynori.documents.unique_rules import Path
 
-_PATH_COUNT_MAX: Final = 10_000  # Classes that all refer to each other have exponentially many paths.
+# Classes that all refer to each other have exponentially many paths. The shortest ones are taken.
+_PATH_COUNT_MAX: Final = 128
+_REPEAT_COUNT_MAX: Final = 8  # of one path
+_FORM_COUNT_MAX: Final = 16  # of a generic class, which may contain itself with ever longer type arguments
 
 
 class ClassField(NamedTuple):
@@ -43,17 +49,16 @@ def fields_within(kind: Any, owns_unmarked: bool, recorded_paths: frozenset[Path
 
     `owns_unmarked` says whether a document without a mark may be of the declared class.
     """
-    walk = _Walk(kind, recorded_paths)
+    own_paths = {(*path, ANY_KEY) for path in _Walk(kind, frozenset()).classes}
+    walk = _Walk(kind, recorded_paths | own_paths)  # This one also finds the other classes at those paths.
     fields = []
     for path, classes in walk.classes.items():
         repeats = walk.repeats_at(path)
-        declared_count = walk.declared_counts[path]
+        declared_count = sum(found.is_declared for found in classes)
         for shape, is_declared in classes:
             tag_name, tags = _tags_of(shape)
-            if is_declared and (owns_unmarked or path):
-                # Each object at the path of a sole base class has its fields, even that of a subclass that is unknown.
-                is_sole_base = declared_count == 1 and tag_name == CLASS and not has_base(shape.of)
-                tags = () if is_sole_base else (*tags, None)
+            if is_declared and declared_count == 1 and (owns_unmarked or path):
+                tags += (None,)
             names = frozenset(field.name for field in shape.fields)
             for field in shape.fields:
                 current = FormerName((*path, field.name), field.name, repeats, tag_name, tags)
@@ -66,14 +71,11 @@ class _Walk:
 
     def __init__(self, kind: Any, recorded_paths: frozenset[Path]) -> None:
         self.classes: dict[Path, list[_Class]] = {}
-        self.declared_counts: Counter[Path] = Counter()  # including the classes that are not entered
         self._repeats: dict[Path, set[Path]] = {}  # by the path of the class that is within itself
         self._leading = _classes_leading_to_former_names(kind)
         self._recorded = {path[:length] for path in recorded_paths for length in range(len(path))}
         waiting = list(_classes_in(kind, ()))
         for path, found in waiting:
-            if len(self.classes) > _PATH_COUNT_MAX:
-                break
             if self._enter(path, found):
                 for field in found.shape.fields:
                     for name in (field.name, *_former_names_of(found.shape, field)):
@@ -81,12 +83,12 @@ class _Walk:
 
     def _enter(self, path: Path, found: _Class) -> bool:
         """Note a class at a path, and return whether to go on with its fields."""
-        self.declared_counts[path] += found.is_declared
         for outer_path in (path[:length] for length in range(len(path))):
             if any(found.shape is outer.shape for outer in self.classes.get(outer_path, ())):
                 self._repeats.setdefault(outer_path, set()).add(path[len(outer_path) :])
                 return False
-        is_wanted = found.shape in self._leading or path in self._recorded
+        has_room = path in self.classes or len(self.classes) < _PATH_COUNT_MAX
+        is_wanted = (found.shape in self._leading and has_room) or path in self._recorded
         if not is_wanted or found in self.classes.get(path, ()):
             return False
         self.classes.setdefault(path, []).append(found)
@@ -94,17 +96,20 @@ class _Walk:
 
     def repeats_at(self, path: Path) -> tuple[Repeat, ...]:
         """Return the repeats of the classes on the way to an object, and of its own."""
-        loops = ((depth, sorted(self._repeats.get(path[:depth], ()))) for depth in range(len(path) + 1))
-        return tuple(Repeat(depth, loop) for depth, paths in loops for loop in paths)
+        loops = ((depth, loop) for depth in range(len(path) + 1) for loop in self._repeats.get(path[:depth], ()))
+        shortest = sorted((len(loop), depth, loop) for depth, loop in loops)[:_REPEAT_COUNT_MAX]
+        return tuple(Repeat(depth, loop) for _, depth, loop in shortest)
 
 
 def _classes_leading_to_former_names(kind: Any) -> set[Shape]:
     """Return the classes within an annotation that have a former name, or contain one that does."""
     holders: dict[Shape, list[Shape]] = {found.shape: [] for _, found in _classes_in(kind, ())}  # of each class
     listed = list(holders)
+    form_counts: Counter[type] = Counter()
     for shape in listed:
         for inner in {found.shape for field in shape.fields for _, found in _classes_in(field.kind, ())}:
-            if inner not in holders:
+            if inner not in holders and form_counts[inner.of] < _FORM_COUNT_MAX:
+                form_counts[inner.of] += 1
                 listed.append(inner)
             holders.setdefault(inner, []).append(shape)
     leading = [shape for shape in listed if any(_former_names_of(shape, field) for field in shape.fields)]

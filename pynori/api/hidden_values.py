@@ -51,7 +51,8 @@ def find_unread_names(fields: Sequence[ClassField], record: ClassRecord) -> Iter
         for name in _linked_names(recorded, field):
             # Another field has its own value, unless it has taken over a name that this one has given up.
             if name not in field.names_in_class or name in given_up:
-                yield UnreadName(replace(field.current, name=name), field.former_names)
+                repeats = distinct(repeat for former in (field.current, *recorded) for repeat in former.repeats)
+                yield UnreadName(replace(field.current, name=name, repeats=repeats), field.former_names)
 
 
 def _linked_names(recorded: Sequence[FormerName], field: ClassField) -> list[str]:

@@ -498,7 +498,14 @@ class ClassModel(Model[T]):
         repair it. With `keeps_items`, assigned items get the unknown properties of equal stored ones.
         """
         assigned = [self.field(attribute).name for attribute in fields]
-        return self.rewrite(stored, partial(self._with_fields, fields, id, keeps_items), assigned)
+        updated = self.rewrite(stored, partial(self._with_fields, fields, id, keeps_items), assigned)
+        self._refuse_hidden_values(updated, id)
+        return updated
+
+    def _refuse_hidden_values(self, members: Members, id: str) -> None:
+        """Raise DocumentDoesNotFit if a field that an update has left as it is stored hides a value."""
+        if self._form.has_other_names and self._form.of_members(members) is not members:
+            self._build_object(members, id, f"document '{id}'")
 
     def _with_fields(self, fields: Mapping[str, Any], id: str, keeps_items: bool, stored: Members) -> Members:
         document_shape = self._own_shape(stored, fields, id)

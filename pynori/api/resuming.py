@@ -81,6 +81,8 @@ class Resumable(msgspec.Struct, frozen=True):
                             yield item
                     return
                 except self.loss:
+                    if count == limit:
+                        return
                     fruitless_count += 1
                     loses_window = count > 0 and not self.is_by_id and (skip > 0 or limit is not None)
                     if loses_window or fruitless_count == limits.JOIN_TRIES_MAX:

@@ -189,22 +189,28 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     def with_former_paths(self, rule: UniqueRule) -> UniqueRule:
         """Return a rule that also reads its fields from the paths that they have had."""
         readings = rule.readings_by_path
-        former_names = self.exclusive_names
+        outer_first = _outer_first(self.exclusive_names)
+        former_names = [*outer_first, *reversed(outer_first)]  # An inner name may be known under any outer one.
         for path in rule.paths:
             paths = [path]
-            for former in former_names:  # Those of outer fields come first.
+            for former in former_names:
                 length = len(former.path)
-                paths += [former.path_before + known[length:] for known in paths if known[:length] == former.path]
+                earlier = (former.path_before + known[length:] for known in paths if known[:length] == former.path)
+                paths += [other for other in earlier if other not in paths]
             readings[path] = readings[path].with_paths(other for other in paths if other not in rule.paths)
         return rule.with_readings(readings)
 
     def later_paths(self, path: Path) -> set[Path]:
         """Return the paths under which the classes write a field that has or had this one."""
         paths = {path}
-        for former in self.former_names:  # Those of outer fields come first.
+        for former in _outer_first(self.former_names):
             old = former.path_before
             paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
         return paths - {path} or paths
+
+
+def _outer_first(former_names: Iterable[FormerName]) -> list[FormerName]:
+    return sorted(former_names, key=lambda former: len(former.path))
 
 
 def _pairs_among(former_names: list[FormerName]) -> Iterator[FormerName]:

@@ -8,7 +8,6 @@ import dataclasses
 import itertools
 import operator
 import random
-import warnings
 from collections import Counter, defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -64,15 +63,15 @@ class Slot:
 
     def read(self, document):
         value = next((document[name] for name in self.names if name in document), self.default)
-        if value is REQUIRED or value == "broken":
+        if value is REQUIRED or value == "broken" or self.hides_value(document):
             raise Misfit
         if self.is_list:
             return list(map(self.kind.read, value))
         return self.kind.read(value) if self.is_nested else value
 
     def hides_value(self, document):
-        values = [document[name] for name in self.names if document.get(name) is not None]
-        return any(value != values[0] for value in values)
+        shown, *others = [document[name] for name in self.names if name in document] or [None]
+        return any(value not in (None, shown) for value in others)
 
     def write(self, document, value):
         for name in self.names:
@@ -265,12 +264,7 @@ class History:
         valid = self.valid()
         for id in self.stored:
             if id in valid:
-                with warnings.catch_warnings(record=True, action="always") as caught:
-                    assert as_data(self.rows[id]) == valid[id]
-                if self.version.library != "aliases":
-                    for slot in self.version.slots:
-                        is_reported = any(f"Row.{slot.name} is read" in str(warning.message) for warning in caught)
-                        assert is_reported or not slot.hides_value(self.stored[id])
+                assert as_data(self.rows[id]) == valid[id]
             else:
                 with pytest.raises(DocumentDoesNotFit, match=id):
                     self.rows.get(id)

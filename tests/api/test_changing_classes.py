@@ -120,7 +120,7 @@ def test_an_overridden_name_cannot_come_back(memory):
     class Sparse(msgspec.Struct, omit_defaults=True):
         hits: Annotated[int, Formerly("visits")] = 0
 
-    key = memory.collection("Sparses").put({"visits": 1, "hits": 2})
+    key = memory.collection("Sparses").put({"visits": 2, "hits": 2})
     rows = memory.collection(Sparse)
     assert rows.update(key, lambda row: Sparse()) == rows[key] == Sparse()
     assert rows.where().select(rows.fields.hits) == [{"hits": 0}]
@@ -169,7 +169,7 @@ def test_a_nested_count_is_not_taken_for_a_size(memory, name, former_name):
 def test_subscriptions_and_feeds_follow_a_former_name(db):
     pages = db.collection(Page)
     with pages.watch() as changes:
-        db.collection("Pages").put_many([{"visits": 7, "hits": 1}, {"visits": 7}])
+        db.collection("Pages").put_many([{"hits": 1}, {"visits": 7}])
         assert [change.value for change in islice(changes, 2)] == [Page(1), Page(7)]
     for name, condition in [("rql", "hits = 7"), ("expression", pages.fields.hits == 7)]:
         with db.subscribe(name, pages, condition) as subscription:

@@ -1,6 +1,5 @@
 """No write hides the value that a document has under a former name of a field, and no class overlooks it."""
 
-import warnings
 from dataclasses import dataclass, field, make_dataclass
 from typing import Annotated, TypedDict
 from urllib.error import HTTPError
@@ -12,7 +11,7 @@ import pytest
 
 import pynori
 from pynori import Formerly, Migration, Rename
-from pynori.errors import DuplicateValue, HiddenValue, InvalidArgument
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, HiddenValue, InvalidArgument
 from tests.waiting import wait_until
 
 
@@ -337,6 +336,8 @@ def test_a_migration_through_the_class_hides_no_value(db):
     db.collection("Pages").put({"visits": 10}, id=1)
     pages = db.collection(Page)
     with pytest.raises(HiddenValue):
+        db.migrate([Migration("defaults", pages, set_default)])
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
         pages.migrate(set_default, name="defaults")
     assert pages[1].hits == 10
 
@@ -528,12 +529,82 @@ def test_a_rule_without_the_class_reads_a_recorded_former_name(db, is_rule_first
             put()
 
 
-def test_a_former_name_holds_for_a_subclass_that_the_program_does_not_know(db):
-    pages = db.collection("Pages")
-    pages.put({"@class": "Blog", "visits": 20}, id=1)
-    db.collection(Page).put(Page())
-    with pytest.raises(HiddenValue):
-        pages.increment(1, hits=1)
+class Camel(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(populate_by_name=True)
+    hit_count: int = pydantic.Field(0, alias="hitCount")
+
+
+@dataclass
+class Group:
+    groups: list[Group] = field(default_factory=list)
+    folders: list[Folder] = field(default_factory=list)
+
+
+@dataclass
+class Folder:
+    size: Annotated[int, Formerly("bytes")] = 0
+    groups: list[Group] = field(default_factory=list)
+
+
+@pytest.mark.parametrize(
+    ("kind", "document"),
+    [
+        (Page, {"visits": 10, "hits": 1}),
+        (Page, {"visits": 10, "hits": None}),
+        (Page, {"notes": {"a": {"length": 4, "words": 0}}}),
+        (Camel, {"hit_count": 700, "hitCount": 1}),
+        (Folder, {"groups": [{"groups": [{"folders": [{"bytes": 5, "size": 0}]}]}]}),
+    ],
+)
+def test_a_class_does_not_read_past_a_hidden_value(db, kind, document):
+    db.collection("Rows").put(document, id=1)
+    rows = db.collection(kind, "Rows")
+    for call in lambda: rows.get(1), lambda: list(rows.where()), lambda: rows.update(1, lambda row: None):
+        with pytest.raises(DocumentDoesNotFit, match="different values"):
+            call()
+    assert db.get("rows/1") == document
+
+
+def test_an_update_of_the_field_chooses_among_its_values(db):
+    db.collection("Pages").put({"visits": 10, "hits": 1}, id=1)
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        db.collection(Page).where().update(sections=[])
+    assert db.collection(Page).update(1, hits=11) == Page(11)
+    assert db.get("pages/1") == {"hits": 11}
+
+
+def test_a_former_name_does_not_concern_another_class_at_its_path(db):
+    @dataclass
+    class Card:
+        words: int = 0
+        length: int = 0
+
+    @dataclass
+    class Sale:
+        part: Section
+
+    @dataclass
+    class Refund:
+        part: Card
+
+    events = db.collection(Sale | Refund, "Events")
+    events.put(Sale(Section()), id=1)
+    events.put(Refund(Card(1, 2)), id=2)
+    events.put(Refund(Card(3, 4)), id=2)
+    assert events[2] == Refund(Card(3, 4))
+
+
+def test_a_rule_reads_a_field_that_was_renamed_before_its_holder(db):
+    @dataclass
+    class Before:
+        text: Section
+
+    articles = db.collection("Articles")
+    articles.put({"text": {"length": 7}}, id=1)
+    assert db.collection(Before, "Articles")[1].text.words == 7
+    assert db.collection(Article)[1].body.words == 7
+    with pytest.raises(DuplicateValue):
+        db.collection("Articles", unique=["body.words"]).put({"body": {"words": 7}})
 
 
 def test_a_null_under_a_former_name_is_not_taken_for_the_default(db):
@@ -563,8 +634,7 @@ def test_a_revert_goes_on_after_a_version_with_a_hidden_value(url):
         pages.put_many([{"visits": 10, "hits": 1}, *({"visits": 10} for _ in range(300))])
         typed = db.collection(Page)
         time = db.get(typed.put(Page(5))).last_modified
-        with warnings.catch_warnings(action="ignore"):
-            typed.where().update(hits=0)
+        typed.where().update(hits=0)
         post(url, "revisions/revert", {"Time": time, "WindowInSec": 3_600})
         wait_until(lambda: pages.where(pages.fields.visits == 10).count() == 300)
 

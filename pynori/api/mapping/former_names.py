@@ -3,8 +3,9 @@
 Whatever takes the JSON of an object apart begins with this form, and so needs to know no other names. Values keep their
 exact text. JSON that does not fit its annotation stays as it is, for the class to refuse.
 
-**Invariant:** no value under a name that `Formerly` declares is hidden in silence. A different value that hides one,
-also a null, causes a warning.
+**Invariant:** no object is built from JSON in which one name of a field hides a different value under another, even by
+a null. Such a document does not fit its class, so the hidden value stays until someone chooses. The writer refuses most
+writes that would hide one, but only the class knows all places of its fields.
 """
 
 from __future__ import annotations
@@ -37,10 +38,12 @@ _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
 
-    `fits` says whether an annotation can read some JSON, which decides among the members of a union.
+    `fits` says whether an annotation can read some JSON, which decides among the members of a union. With
+    `refuses_hidden`, a conversion raises ValueError instead of dropping a hidden value.
     """
 
-    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
+    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool], refuses_hidden: bool = False) -> None:
+        self._refuses_hidden = refuses_hidden
         self._kind = kind
         self._fits = fits
         classes = list(shapes_within(kind))
@@ -51,6 +54,7 @@ class CurrentForm:
         names = {name for shape in classes for field in shape.renamed for name in field.other_names}
         # JSON has several spellings for unusual characters, so any string may be such a name.
         self._signs = [to_json(name) if name.isascii() and name.isidentifier() else b'"' for name in names]
+        self.has_other_names = bool(names)
         self._signs.append(to_json(CLASS))  # A subclass may have former names of its own.
 
     def of_text(self, text: bytes) -> bytes:
@@ -120,8 +124,9 @@ class CurrentForm:
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
                 overridden = members.pop(name, _NULL)
-                if name in field.former_names and overridden != _NULL and _differ(overridden, stored[source]):
-                    _warn_of_hidden_value(shape, field, source, name)
+                is_checked = self._refuses_hidden and (name in field.former_names or not _keeps_extras(shape))
+                if is_checked and overridden != _NULL and _differ(overridden, stored[source]):
+                    raise _hidden_value_error(shape, field, source, name)
         for field in shape.fields:
             if field.name in members:
                 members[field.name] = self._convert_value(field.kind, members[field.name])
@@ -177,12 +182,16 @@ def _differ(first: msgspec.Raw, second: msgspec.Raw) -> bool:
     return first != second and _decode_exactly(first) != _decode_exactly(second)
 
 
-def _warn_of_hidden_value(shape: Shape, field: FieldShape, source: str, hidden: str) -> None:
-    """The message has no value and no id, so that Python shows it once and not for each document."""
-    warn_caller(
-        f"{shape.of.__name__}.{field.attribute} is read from '{source}', which hides a different value under the "
-        f"former name '{hidden}'. A write of the field drops that value. To choose one, migrate with "
-        f"Rename({hidden!r}, {source!r}, keep='old') or keep='new', with the whole paths if the field is nested."
+def _keeps_extras(shape: Shape) -> bool:
+    """Return whether an object keeps the aliases that are not read, and so loses nothing."""
+    return shape.library == "pydantic" and shape.of.model_config.get("extra") == "allow"
+
+
+def _hidden_value_error(shape: Shape, field: FieldShape, source: str, hidden: str) -> ValueError:
+    return ValueError(
+        f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its former name '{hidden}'. "
+        f"To choose one, update the field, or migrate with Rename({hidden!r}, {source!r}, keep='old') or keep='new', "
+        "with the whole paths if the field is nested."
     )
 
 

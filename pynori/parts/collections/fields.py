@@ -116,11 +116,10 @@ def _query_would_miss(query: ast.Query, rename: FieldRename) -> bool:
         [*query.includes, *(load.path for load in query.loads)],
     ]
     harmless_count = sum(_count_harmless(clause, rename) for clause in clauses)
-    calls = (node for clause in clauses for part in clause for node in ast.walk(part) if isinstance(node, ast.Call))
-    keywords = ["from", *["where"] * bool(query.where), *["select"] * bool(query.select)]
-    written_keywords = (keyword for keyword in keywords if keyword in query.text)
-    other_words = [query.source.name, *(field.alias for field in fields), *(call.name for call in calls)]
-    harmless_count += [*other_words, *written_keywords].count(rename.old[-1])
+    name = rename.old[-1]
+    harmless_count += [query.source.name, *(field.alias for field in fields)].count(name)
+    harmless_count += len(re.findall(rf"(?<![\w.]){re.escape(name)}\(", query.text))  # as a function
+    harmless_count += name == "from" and query.text.lstrip().startswith("from")
     return _count_old_names(query.text, rename) > harmless_count
 
 
