@@ -4,8 +4,8 @@ A path is as in `FormerName`. A renamed field leads to its objects under each of
 entered again. The path that leads back to it is a `Repeat`. Only the classes that lead to a former name are entered,
 since a large model has far more paths than classes.
 
-The list may lack places, as of a loop within a loop, but never has an object of another class. So the writer refuses no
-valid write, and what it lets pass is refused by the next read (`mapping/former_names.py`).
+The list may lack places, as of a loop within a loop, but leaves out an object whose class is in doubt. So the
+writer refuses no valid write, and what it lets pass is refused by the next read (`mapping/former_names.py`).
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ class ClassField(NamedTuple):
 
 class _Class(NamedTuple):
     shape: Shape
-    is_declared: bool  # It is not a subclass of the one in the annotation.
+    takes_unmarked: bool  # An object without a mark can only be of this class, as far as its annotation says.
+    is_alone: bool  # No annotation on the way allows another kind of object, apart from subclasses.
 
 
 @lru_cache(shapes.CLASSES_CACHED)
@@ -54,10 +55,10 @@ def fields_within(kind: Any, owns_unmarked: bool, recorded_paths: frozenset[Path
     fields = []
     for path, classes in walk.classes.items():
         repeats = walk.repeats_at(path)
-        declared_count = sum(found.is_declared for found in classes)
-        for shape, is_declared in classes:
+        is_certain = owns_unmarked and walk.has_one_meaning(path)
+        for shape, takes_unmarked, _ in classes:
             tag_name, tags = _tags_of(shape)
-            if is_declared and declared_count == 1 and (owns_unmarked or path):
+            if takes_unmarked and is_certain:
                 tags += (None,)
             names = frozenset(field.name for field in shape.fields)
             for field in shape.fields:
@@ -94,6 +95,16 @@ class _Walk:
         self.classes.setdefault(path, []).append(found)
         return True
 
+    def has_one_meaning(self, path: Path) -> bool:
+        """Return whether all classes on the way to a path agree on what is there."""
+        for length in range(len(path)):
+            outer_classes = self.classes.get(path[:length], [])
+            fields = (field for outer in outer_classes for field in outer.shape.fields)
+            kinds = [field.kind for field in fields if path[length] in (field.name, *field.other_names)]
+            if not all(outer.is_alone for outer in outer_classes) or any(kind != kinds[0] for kind in kinds):
+                return False
+        return True
+
     def repeats_at(self, path: Path) -> tuple[Repeat, ...]:
         """Return the repeats of the classes on the way to an object, and of its own."""
         loops = ((depth, loop) for depth in range(len(path) + 1) for loop in self._repeats.get(path[:depth], ()))
@@ -118,16 +129,26 @@ def _classes_leading_to_former_names(kind: Any) -> set[Shape]:
     return set(leading)
 
 
-def _classes_in(kind: Any, path: Path, outer: tuple[Any, ...] = ()) -> Iterator[tuple[Path, _Class]]:
+def _classes_in(
+    kind: Any, path: Path, outer: tuple[Any, ...] = (), is_alone: bool = True
+) -> Iterator[tuple[Path, _Class]]:
     """Yield the classes of an annotation and of its items, with their subclasses and the paths of their objects."""
-    for option in (option for option in stored_options(kind) if option not in outer):
+    options = stored_options(kind)
+    is_alone = is_alone and sum(map(_may_hold_objects, options)) == 1
+    for option in (option for option in options if option not in outer):
         if shapes.is_mapping(option) and shapes.shape_of(option) is None:
-            yield from _classes_in(shapes.item_of(option), (*path, ANY_KEY), (*outer, option))
+            yield from _classes_in(shapes.item_of(option), (*path, ANY_KEY), (*outer, option), is_alone)
         elif shapes.is_sequence(option):
-            for position in range(max(1, len(get_args(shapes.bare(option))))):  # A tuple has several.
-                yield from _classes_in(shapes.item_of(option, position), path, (*outer, option))
+            items = [shapes.item_of(option, index) for index in range(max(1, len(get_args(shapes.bare(option)))))]
+            holding = [item for item in items if any(map(_may_hold_objects, stored_options(item)))]
+            for item in holding:  # A tuple may have several kinds.
+                yield from _classes_in(item, path, (*outer, option), is_alone and holding.count(item) == len(holding))
         for shape in _family_of(option):
-            yield path, _Class(shape, shape is shapes.shape_of(option))
+            yield path, _Class(shape, is_alone and shape is shapes.shape_of(option), is_alone)
+
+
+def _may_hold_objects(option: Any) -> bool:
+    return option is Any or shapes.is_mapping(option) or shapes.is_sequence(option) or bool(_family_of(option))
 
 
 def _former_names_of(shape: Shape, field: FieldShape) -> tuple[str, ...]:

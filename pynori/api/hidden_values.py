@@ -1,7 +1,7 @@
 """Records the former names of a class, and finds the recorded ones under which a class would miss a value.
 
-**Invariant:** a former name stays in the catalog while a document depends on it. Meanwhile the writer lets no write
-hide a value under it (`ext/pynori_core/writer/former_names.pyx`), whoever sends it.
+**Invariant:** a former name stays in the catalog while a document depends on it. Meanwhile the writer refuses to
+hide a value under it at the recorded places (`ext/pynori_core/writer/former_names.pyx`), whoever asks.
 
 A class that reads only one of the two names is refused at its first call, which catches a `Formerly` that was removed
 too early. Its later calls are not checked, so a running program reads a missing field as any class does.

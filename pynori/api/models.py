@@ -132,6 +132,8 @@ class ClassModel(Model[T]):
             except codec.MISFITS:
                 self._reads_whole = None  # it may forbid unknown fields
             else:
+                if shapes.has_renamed_fields:
+                    self._refuse_hidden_values(stored.json, stored.id)
                 if type(loaded) is self._reads_whole:
                     if self._id is None:
                         return loaded
@@ -142,7 +144,18 @@ class ClassModel(Model[T]):
                     elif key is not None:
                         id_fields.check_fixed_key(self._id, loaded, stored)
                         return loaded
-        return self._read_members(stored)
+        loaded = self._read_members(stored)
+        if shapes.has_renamed_fields:  # Only the read has looked at the subclasses that the document names.
+            self._refuse_hidden_values(stored.json, stored.id)
+        return loaded
+
+    def _refuse_hidden_values(self, text: bytes, id: str) -> None:
+        try:
+            self._form.check(text)
+        except ValueError as error:
+            refusal = DocumentDoesNotFit(f"document '{id}' is not a valid {self._title}: {error}")
+            vars(refusal)["document_id"] = id
+            raise refusal from error
 
     def _read_members(self, stored: Stored) -> T:
         """The general path of `read`, which also gives the id field its value."""
@@ -499,13 +512,9 @@ class ClassModel(Model[T]):
         """
         assigned = [self.field(attribute).name for attribute in fields]
         updated = self.rewrite(stored, partial(self._with_fields, fields, id, keeps_items), assigned)
-        self._refuse_hidden_values(updated, id)
+        if shapes.has_renamed_fields:
+            self._refuse_hidden_values(to_json(updated), id)
         return updated
-
-    def _refuse_hidden_values(self, members: Members, id: str) -> None:
-        """Raise DocumentDoesNotFit if a field that an update has left as it is stored hides a value."""
-        if self._form.has_other_names and self._form.of_members(members) is not members:
-            self._build_object(members, id, f"document '{id}'")
 
     def _with_fields(self, fields: Mapping[str, Any], id: str, keeps_items: bool, stored: Members) -> Members:
         document_shape = self._own_shape(stored, fields, id)

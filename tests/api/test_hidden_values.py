@@ -534,6 +534,14 @@ class Camel(pydantic.BaseModel):
     hit_count: int = pydantic.Field(0, alias="hitCount")
 
 
+class Plain(pydantic.BaseModel):
+    note: str = ""
+
+
+class Aliasing(Plain):
+    new: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("new", "old"))
+
+
 @dataclass
 class Group:
     groups: list[Group] = field(default_factory=list)
@@ -550,19 +558,40 @@ class Folder:
     ("kind", "document"),
     [
         (Page, {"visits": 10, "hits": 1}),
-        (Page, {"visits": 10, "hits": None}),
+        (make_dataclass("Null", [("hits", Annotated[int | None, Formerly("visits")])]), {"visits": 10, "hits": None}),
         (Page, {"notes": {"a": {"length": 4, "words": 0}}}),
+        (make_dataclass("Either", [("part", Section | Person)]), {"part": {"length": 9, "words": 1}}),
+        (pydantic.create_model("Outer", part=(Camel | str, "")), {"part": {"hit_count": 9, "hitCount": 1}}),
+        (Plain, {"@class": "Aliasing", "old": 9, "new": 1}),
         (Camel, {"hit_count": 700, "hitCount": 1}),
         (Folder, {"groups": [{"groups": [{"folders": [{"bytes": 5, "size": 0}]}]}]}),
     ],
 )
 def test_a_class_does_not_read_past_a_hidden_value(db, kind, document):
     db.collection("Rows").put(document, id=1)
-    rows = db.collection(kind, "Rows")
+    rows = db.collection(kind, "Rows", base=Plain if kind is Plain else None)
     for call in lambda: rows.get(1), lambda: list(rows.where()), lambda: rows.update(1, lambda row: None):
         with pytest.raises(DocumentDoesNotFit, match="different values"):
             call()
     assert db.get("rows/1") == document
+
+
+def test_an_update_of_a_subclass_is_refused_before_it_writes(db):
+    document = {"@class": "Aliasing", "old": 9, "new": 1}
+    db.collection("Plains").put(document, id=1)
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        db.collection(Plain).update(1, note="x")
+    assert db.get("plains/1") == document
+
+
+def test_a_former_name_does_not_concern_a_mapping_at_its_path(db):
+    sale = make_dataclass("Sale", [("part", Section)])
+    refund = make_dataclass("Refund", [("part", dict[str, int])])
+    events = db.collection(sale | refund, "Events")
+    events.put(sale(Section()), id=1)
+    for length in 1, 2:
+        events.put(refund({"words": 1, "length": length}), id=2)
+    assert events[2].part == {"words": 1, "length": 2}
 
 
 def test_an_update_of_the_field_chooses_among_its_values(db):

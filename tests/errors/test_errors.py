@@ -94,4 +94,5 @@ def test_refusals_keep_the_numbers_of_the_writer() -> None:
         (13, "no_revision", errors.OperationFailed),
         (21, "unknown_rule", errors.ShardMoved),
         (30, "spelling", errors.KeyCollision),
+        (31, "hidden", errors.HiddenValue),
     ]

@@ -3,15 +3,17 @@
 Whatever takes the JSON of an object apart begins with this form, and so needs to know no other names. Values keep their
 exact text. JSON that does not fit its annotation stays as it is, for the class to refuse.
 
-**Invariant:** no object is built from JSON in which one name of a field hides a different value under another, even by
+**Invariant:** no class reads a document in which one name of a field hides a different value under another, even by
 a null. Such a document does not fit its class, so the hidden value stays until someone chooses. The writer refuses most
 writes that would hide one, but only the class knows all places of its fields.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from copy import copy
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, get_args
@@ -32,18 +34,18 @@ from pynori.errors import InvalidQuery
 from pynori.runtime.reporting.callers import warn_caller
 
 _NULL = msgspec.Raw(b"null")
+_MARK_SIGN = to_json(CLASS)
+_PLAIN_NAME = re.compile(r"[\w .:$@-]+", re.ASCII)
 _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
 
-    `fits` says whether an annotation can read some JSON, which decides among the members of a union. With
-    `refuses_hidden`, a conversion raises ValueError instead of dropping a hidden value.
+    `fits` says whether an annotation can read some JSON, which decides among the members of a union.
     """
 
-    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool], refuses_hidden: bool = False) -> None:
-        self._refuses_hidden = refuses_hidden
+    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
         self._kind = kind
         self._fits = fits
         classes = list(shapes_within(kind))
@@ -52,10 +54,11 @@ class CurrentForm:
         # A library reads its own aliases, so only `Formerly` needs a conversion before a read.
         self.is_needed_to_read = any(field.former_names for shape in classes for field in shape.fields)
         names = {name for shape in classes for field in shape.renamed for name in field.other_names}
-        # JSON has several spellings for unusual characters, so any string may be such a name.
-        self._signs = [to_json(name) if name.isascii() and name.isidentifier() else b'"' for name in names]
-        self.has_other_names = bool(names)
-        self._signs.append(to_json(CLASS))  # A subclass may have former names of its own.
+        self._signs = list(map(_sign_of, names))
+        renamed = (field for shape in classes for field in shape.renamed)
+        self._sign_groups = [list(map(_sign_of, (field.name, *field.other_names))) for field in renamed]
+        self._refuses_hidden = False
+        self._signs.append(_MARK_SIGN)  # A subclass may have former names of its own.
 
     def of_text(self, text: bytes) -> bytes:
         if not self._may_differ(text):
@@ -63,6 +66,14 @@ class CurrentForm:
         stored = msgspec.Raw(text)
         current = self._convert_value(self._kind, stored)
         return text if current is stored else bytes(current)
+
+    def check(self, text: bytes) -> None:
+        """Raise ValueError if one name of a field hides a different value under another."""
+        has_both_names = any(sum(sign in text for sign in signs) > 1 for signs in self._sign_groups)
+        if has_both_names or _MARK_SIGN in text:
+            strict = copy(self)
+            strict._refuses_hidden = True
+            strict.of_text(text)
 
     def of_members(self, members: Members) -> Members:
         text = to_json(members)
@@ -124,8 +135,8 @@ class CurrentForm:
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
                 overridden = members.pop(name, _NULL)
-                is_checked = self._refuses_hidden and (name in field.former_names or not _keeps_extras(shape))
-                if is_checked and overridden != _NULL and _differ(overridden, stored[source]):
+                is_kept = _keeps_extras(shape) and not self.is_needed_to_read and name not in field.former_names
+                if self._refuses_hidden and not is_kept and overridden != _NULL and _differ(overridden, stored[source]):
                     raise _hidden_value_error(shape, field, source, name)
         for field in shape.fields:
             if field.name in members:
@@ -173,6 +184,11 @@ def report_missed_name(kind: Any, message: str) -> None:
     warn_caller(message)
 
 
+def _sign_of(name: str) -> bytes:
+    """Return what JSON with a name contains. It has several spellings for unusual characters, so any string may do."""
+    return to_json(name) if _PLAIN_NAME.fullmatch(name) else b'"'
+
+
 def _source_of(field: FieldShape, stored: Members) -> str:
     """Return the name from which a field is read, or its current name if an object has none of them."""
     return next((name for name in field.read_names if name in stored), field.name)
@@ -189,7 +205,7 @@ def _keeps_extras(shape: Shape) -> bool:
 
 def _hidden_value_error(shape: Shape, field: FieldShape, source: str, hidden: str) -> ValueError:
     return ValueError(
-        f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its former name '{hidden}'. "
+        f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its other name '{hidden}'. "
         f"To choose one, update the field, or migrate with Rename({hidden!r}, {source!r}, keep='old') or keep='new', "
         "with the whole paths if the field is nested."
     )

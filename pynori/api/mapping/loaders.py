@@ -63,14 +63,8 @@ def loader_of(kind: Any) -> Loader:
     def load(text: bytes) -> Any:
         return native(text) if native is not None and text.find(CLASS_SUFFIX) < 0 else by_parts()(text)
 
-    def load_aliases(text: bytes) -> Any:
-        form.of_text(text)  # The library reads them itself, but would not notice a hidden value.
-        return load(text)
-
-    form = CurrentForm(kind, _fits, refuses_hidden=True)
-    if form.is_needed_to_read:
-        return lambda text: load(form.of_text(text))
-    return load_aliases if form.has_other_names else load
+    form = current_form_of(kind)
+    return (lambda text: load(form.of_text(text))) if form.is_needed_to_read else load
 
 
 def current_form_of(kind: Any) -> CurrentForm:
@@ -283,7 +277,7 @@ class RecordLoader:
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
         self._fields = fields_by_any_name(shape)
-        self._form = CurrentForm(shape.kind, _fits, refuses_hidden=True)
+        self._form = current_form_of(shape.kind)
         parent = shape if shape.library == "pydantic" else None
         fields = {field.name: field for field in ([shape.root] if shape.root else shape.fields)}
         codec_fields = converted_fields(shape)

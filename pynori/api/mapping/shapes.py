@@ -36,6 +36,7 @@ from pynori.runtime.system.imports import loaded
 from pynori.runtime.time.builtin import Builtin, unfrozen
 
 CLASSES_CACHED = 1_024
+has_renamed_fields = False  # of any class so far. It is only ever set, and reads look for hidden values from then on.
 SEQUENCES = (list, set, frozenset, tuple, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.Collection)
 Library = Literal["dataclass", "attrs", "msgspec", "pydantic", "typed dict"]
 _WRAPPERS = (typing.Annotated, typing.Required, typing.NotRequired, typing.Final)
@@ -87,6 +88,9 @@ class Shape:
         self.renamed = [
             field for field in fields if field.read_names[1:] and self.shared_names.isdisjoint(field.other_names)
         ]
+        if self.renamed:
+            global has_renamed_fields
+            has_renamed_fields = True
 
     def family(self) -> Iterator[Shape]:
         """Yield this shape and those of all subclasses, the newest definitions first."""
