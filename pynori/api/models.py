@@ -594,7 +594,7 @@ class ClassModel(Model[T]):
         shape, *others = self._family()
         if others or not shape.is_passive or self.relatives() or field == self._id:
             return False
-        has_one_name = not field.other_names and (shape.library != "pydantic" or field.name == attribute)
+        has_one_name = not field.other_names and (shape.library != "pydantic" or field.read_names == (attribute,))
         return has_one_name and field.is_stored and not field.is_constrained and not field.is_custom
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:

@@ -464,6 +464,14 @@ def test_a_choice_of_aliases_is_guarded_as_a_former_name_is(db):
         pages.increment(1, hits=1)
 
 
+def test_an_increment_begins_at_the_value_under_an_alias_path(db):
+    class Account(pydantic.BaseModel):
+        cents: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("cents", pydantic.AliasPath("a", "b")))
+
+    db.collection("Accounts").put({"a": {"b": 100}}, id=1)
+    assert db.collection(Account).increment(1, cents=5).cents == 105
+
+
 def test_an_alias_that_names_another_field_is_no_former_name(db):
     class User(pydantic.BaseModel):
         login: str
