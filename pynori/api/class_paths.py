@@ -73,6 +73,7 @@ class _Walk:
     def __init__(self, kind: Any, recorded_paths: frozenset[Path]) -> None:
         self.classes: dict[Path, list[_Class]] = {}
         self._repeats: dict[Path, set[Path]] = {}  # by the path of the class that is within itself
+        self._paths_in_doubt: set[Path] = set()  # those with a repeat that may lead to other objects too
         self._leading = _classes_leading_to_former_names(kind)
         self._recorded = {path[:length] for path in recorded_paths for length in range(len(path))}
         waiting = list(_classes_in(kind, ()))
@@ -87,6 +88,8 @@ class _Walk:
         for outer_path in (path[:length] for length in range(len(path))):
             if any(found.shape is outer.shape for outer in self.classes.get(outer_path, ())):
                 self._repeats.setdefault(outer_path, set()).add(path[len(outer_path) :])
+                if not (found.is_alone and self._agree_on(path)):
+                    self._paths_in_doubt.add(outer_path)
                 return False
         has_room = path in self.classes or len(self.classes) < _PATH_COUNT_MAX
         is_wanted = (found.shape in self._leading and has_room) or path in self._recorded
@@ -96,6 +99,11 @@ class _Walk:
         return True
 
     def has_one_meaning(self, path: Path) -> bool:
+        """Return whether only one annotation applies at a path, and wherever its repeats lead."""
+        outer_paths = (path[:length] for length in range(len(path) + 1))
+        return self._paths_in_doubt.isdisjoint(outer_paths) and self._agree_on(path)
+
+    def _agree_on(self, path: Path) -> bool:
         """Return whether all classes on the way to a path agree on what is there."""
         for length in range(len(path)):
             outer_classes = self.classes.get(path[:length], [])

@@ -153,7 +153,8 @@ class ClassModel(Model[T]):
         try:
             self._form.check(text)
         except ValueError as error:
-            refusal = DocumentDoesNotFit(f"document '{id}' is not a valid {self._title}: {error}")
+            what = f"document '{id}'" if id else "the value"
+            refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
             vars(refusal)["document_id"] = id
             raise refusal from error
 
@@ -357,6 +358,8 @@ class ClassModel(Model[T]):
         if loss := loss_of(value, read_value, self.kind, converts=not is_instance, skipped=self.id_attribute):
             raise self._loss_error(loss)
         members = members if is_instance else members | self.dump(read_value)
+        if self._form.has_several_names:  # An extra field may have the other name of a declared one.
+            self._refuse_hidden_values(to_json(members), "")
         return members | metadata if metadata else members
 
     def _converted(self, value: Any) -> Any:

@@ -542,6 +542,15 @@ class Camel(pydantic.BaseModel):
     hit_count: int = pydantic.Field(0, alias="hitCount")
 
 
+class Open(pydantic.BaseModel, extra="allow", populate_by_name=True):
+    hit_count: int = pydantic.Field(0, alias="hitCount")
+
+
+class Fallback(pydantic.BaseModel):
+    login: str
+    name: str = pydantic.Field(validation_alias=pydantic.AliasChoices("name", "full_name", "login"))
+
+
 class Plain(pydantic.BaseModel):
     note: str = ""
 
@@ -571,6 +580,8 @@ class Folder:
         (make_dataclass("Either", [("part", Section | Person)]), {"part": {"length": 9, "words": 1}}),
         (pydantic.create_model("Outer", part=(Camel | str, "")), {"part": {"hit_count": 9, "hitCount": 1}}),
         (Plain, {"@class": "Aliasing", "old": 9, "new": 1}),
+        (Open, {"hit_count": 700, "hitCount": 1}),
+        (Fallback, {"login": "ada", "name": "", "full_name": "Ada"}),
         (Camel, {"hit_count": 700, "hitCount": 1}),
         (Folder, {"groups": [{"groups": [{"folders": [{"bytes": 5, "size": 0}]}]}]}),
     ],
@@ -600,6 +611,25 @@ def test_a_former_name_does_not_concern_a_mapping_at_its_path(db):
     for length in 1, 2:
         events.put(refund({"words": 1, "length": length}), id=2)
     assert events[2].part == {"words": 1, "length": 2}
+
+
+def test_a_put_stores_no_hidden_value(db):
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        db.collection(Open, "Rows").put(Open.model_validate({"hitCount": 1, "hit_count": 700}))
+
+
+@dataclass
+class Tree:
+    hits: Annotated[int, Formerly("visits")] = 0
+    next: Tree | dict[str, int] | None = None
+
+
+def test_a_former_name_does_not_concern_a_mapping_beside_its_own_class(db):
+    trees = db.collection("Trees")
+    db.collection(Tree).put(Tree(), id=2)
+    for visits in 1, 2:
+        trees.put({"hits": 0, "next": {"hits": 1, "visits": visits}}, id=1)
+    assert trees[1]["next"]["visits"] == 2
 
 
 def test_an_update_of_the_field_chooses_among_its_values(db):

@@ -3,9 +3,9 @@
 Whatever takes the JSON of an object apart begins with this form, and so needs to know no other names. Values keep their
 exact text. JSON that does not fit its annotation stays as it is, for the class to refuse.
 
-**Invariant:** no class reads a document in which one name of a field hides a different value under another, even by
-a null. Such a document does not fit its class, so the hidden value stays until someone chooses. The writer refuses most
-writes that would hide one, but only the class knows all places of its fields.
+**Invariant:** no class returns the object of a document in which one name of a field hides a different value under
+another, even by a null. Such a document does not fit its class, so the hidden value stays until someone chooses. The
+writer refuses most writes that would hide one, but only the class knows all places of its fields.
 """
 
 from __future__ import annotations
@@ -53,9 +53,10 @@ class CurrentForm:
             _validate(shape)
         # A library reads its own aliases, so only `Formerly` needs a conversion before a read.
         self.is_needed_to_read = any(field.former_names for shape in classes for field in shape.fields)
-        names = {name for shape in classes for field in shape.renamed for name in field.other_names}
+        renamed = [field for shape in classes for field in shape.with_several_names]
+        self.has_several_names = bool(renamed)
+        names = {name for field in renamed for name in field.other_names}
         self._signs = list(map(_sign_of, names))
-        renamed = (field for shape in classes for field in shape.renamed)
         self._sign_groups = [list(map(_sign_of, (field.name, *field.other_names))) for field in renamed]
         self._refuses_hidden = False
         self._signs.append(_MARK_SIGN)  # A subclass may have former names of its own.
@@ -127,6 +128,9 @@ class CurrentForm:
         return text if current == stored else msgspec.Raw(to_json(current))
 
     def _convert_record(self, shape: Shape, stored: Members) -> Members:
+        if self._refuses_hidden:
+            for field in shape.with_several_names:
+                _refuse_hidden_value(shape, field, stored)
         members = dict(stored)
         for field in shape.renamed:
             source = _source_of(field, stored)
@@ -134,10 +138,7 @@ class CurrentForm:
                 _move(members, source, field.name)
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
-                overridden = members.pop(name, _NULL)
-                is_kept = _keeps_extras(shape) and not self.is_needed_to_read and name not in field.former_names
-                if self._refuses_hidden and not is_kept and overridden != _NULL and _differ(overridden, stored[source]):
-                    raise _hidden_value_error(shape, field, source, name)
+                members.pop(name, None)
         for field in shape.fields:
             if field.name in members:
                 members[field.name] = self._convert_value(field.kind, members[field.name])
@@ -198,17 +199,18 @@ def _differ(first: msgspec.Raw, second: msgspec.Raw) -> bool:
     return first != second and _decode_exactly(first) != _decode_exactly(second)
 
 
-def _keeps_extras(shape: Shape) -> bool:
-    """Return whether an object keeps the aliases that are not read, and so loses nothing."""
-    return shape.library == "pydantic" and shape.of.model_config.get("extra") == "allow"
-
-
-def _hidden_value_error(shape: Shape, field: FieldShape, source: str, hidden: str) -> ValueError:
-    return ValueError(
-        f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its other name '{hidden}'. "
-        f"To choose one, update the field, or migrate with Rename({hidden!r}, {source!r}, keep='old') or keep='new', "
-        "with the whole paths if the field is nested."
-    )
+def _refuse_hidden_value(shape: Shape, field: FieldShape, stored: Members) -> None:
+    """A name that another field reads too is only a default, and is never dropped."""
+    source = _source_of(field, stored)
+    for name in field.read_names:
+        value = stored.get(name, _NULL)
+        if name not in shape.shared_names and value != _NULL and _differ(value, stored[source]):
+            raise ValueError(
+                f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its other name "
+                f"'{name}'. To choose one, assign the top-level field in an update, or migrate with "
+                f"Rename({name!r}, {source!r}, keep='old') or keep='new', with the whole paths if the field is nested. "
+                "To keep both, give the class a field for each."
+            )
 
 
 def _has_formerly(kind: Any) -> bool:

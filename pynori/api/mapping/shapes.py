@@ -84,11 +84,10 @@ class Shape:
         uses = Counter(name for field in fields for name in (field.name, *field.other_names))
         self.unread_attributes = self.by_attribute.keys() - uses.keys()  # They mean nothing in a document.
         self.shared_names = {name for name, count in uses.items() if count > 1}
+        self.with_several_names = [field for field in fields if field.read_names[1:]]
         # The fields whose value can move to their current name, because no other field reads its property.
-        self.renamed = [
-            field for field in fields if field.read_names[1:] and self.shared_names.isdisjoint(field.other_names)
-        ]
-        if self.renamed:
+        self.renamed = [field for field in self.with_several_names if self.shared_names.isdisjoint(field.other_names)]
+        if self.with_several_names:
             global has_renamed_fields
             has_renamed_fields = True
 
