@@ -353,6 +353,8 @@ class ClassModel(Model[T]):
                 raise
             read_value = self._build_object(members, "new")  # stands for the id that it will get
         if not is_instance and self._classes:  # Store the object that the mapping was read as.
+            if shapes.has_renamed_fields:
+                self._refuse_hidden_values(to_json(members), "")
             set_defaults(read_value)
             return self.members(read_value) | metadata
         if loss := loss_of(value, read_value, self.kind, converts=not is_instance, skipped=self.id_attribute):
@@ -539,6 +541,8 @@ class ClassModel(Model[T]):
         if not all(member.is_passive for member in self._family()):
             merged = self._upgraded(stored, merged, target_fields, id)
         read_value = self._build_object(merged, id, _describe_updated(id))
+        if shapes.has_renamed_fields:  # A new value may be a dict, which is about to be replaced by its object.
+            self._refuse_hidden_values(to_json(merged), id)
         shape = shape_of(type(read_value)) or self.shapes[0]
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")

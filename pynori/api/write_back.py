@@ -74,7 +74,7 @@ def put_table(
             other_names = {} if id is None else _other_names(documents)
             rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
         if id is not None and (spellings := _spellings_of_fields(documents)):
-            rows = _warn_of_two_values(rows, spellings)
+            rows = _refuse_two_values(rows, spellings)
         if id is None:
             values = NewRows(documents.model.kind, table).restore_all(rows)
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
@@ -105,17 +105,15 @@ def _spellings_of_fields(documents: Documents[Any]) -> set[tuple[str, ...]]:
     return {names for names in spellings if all(len(shape.by_name.keys() & names) < 2 for shape in family)}
 
 
-def _warn_of_two_values(rows: Iterator[Row], spellings: set[tuple[str, ...]]) -> Iterator[Row]:
-    """Yield the rows, and warn once for each field for which a row has different values under two of its names."""
-    unreported = set(spellings)
+def _refuse_two_values(rows: Iterator[Row], spellings: set[tuple[str, ...]]) -> Iterator[Row]:
+    """Yield the rows, and raise InvalidArgument at one that has different values under two names of a field."""
     for row in rows:
-        for names in list(unreported):
+        for names in spellings:
             filled = [name for name in names if row.get(name) is not None]
             if different := [name for name in filled[1:] if not is_same_cell(row[name], row[filled[0]])]:
-                unreported.remove(names)
-                warn_caller(
-                    f"a row has different values in '{filled[0]}' and '{different[0]}', which are names of one field, "
-                    "and only one is stored. Merge the two columns, or read the table through the class."
+                raise InvalidArgument(
+                    f"a row has different values in '{filled[0]}' and '{different[0]}', which are names of one field. "
+                    "Merge the two columns, or read the table through the class."
                 )
         yield row
 

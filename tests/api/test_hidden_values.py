@@ -6,6 +6,7 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import msgspec
+import pandas as pd
 import pydantic
 import pytest
 
@@ -616,6 +617,32 @@ def test_a_former_name_does_not_concern_a_mapping_at_its_path(db):
 def test_a_put_stores_no_hidden_value(db):
     with pytest.raises(DocumentDoesNotFit, match="different values"):
         db.collection(Open, "Rows").put(Open.model_validate({"hitCount": 1, "hit_count": 700}))
+
+
+BOTH = {"visits": 10, "hits": 0}
+NESTED = {"length": 3, "words": 0}
+
+GIVEN_TWICE = {
+    "put": lambda pages: pages.put(BOTH, id=1),
+    "insert": lambda pages: pages.insert(BOTH),
+    "many": lambda pages: pages.put_many([BOTH]),
+    "table": lambda pages: pages.put_many(pd.DataFrame([BOTH])),
+    "table with ids": lambda pages: pages.put_many(pd.DataFrame([BOTH | {"id": "pages/1"}]), id="id"),
+    "nested": lambda pages: pages.put({"sections": [NESTED]}, id=1),
+    "in an object": lambda pages: pages.put(Page(sections=[NESTED]), id=1),
+    "assigned": lambda pages: pages.update(1, sections=[NESTED]),
+    "assigned to all": lambda pages: pages.where().update(notes={"a": NESTED}),
+    "appended": lambda pages: pages.update(1, lambda page: page.sections.append(NESTED)),
+    "returned": lambda pages: pages.update(1, lambda page: BOTH),
+}
+
+
+@pytest.mark.parametrize("write", GIVEN_TWICE.values(), ids=GIVEN_TWICE)
+def test_a_class_does_not_choose_between_two_given_values(db, write):
+    db.collection("Pages").put(OLD, id=1)
+    with pytest.raises(InvalidArgument):
+        write(db.collection(Page))
+    assert list(db.collection("Pages").where()) == [OLD]
 
 
 @dataclass
