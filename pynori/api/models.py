@@ -144,10 +144,7 @@ class ClassModel(Model[T]):
                     elif key is not None:
                         id_fields.check_fixed_key(self._id, loaded, stored)
                         return loaded
-        loaded = self._read_members(stored)
-        if shapes.has_renamed_fields:  # Only the read has looked at the subclasses that the document names.
-            self._refuse_hidden_values(stored.json, stored.id)
-        return loaded
+        return self._read_members(stored)
 
     def _refuse_hidden_values(self, text: bytes, id: str) -> None:
         try:
@@ -308,19 +305,28 @@ class ClassModel(Model[T]):
     def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
         """Build an object from properties, with `id` in its id field unless that is "" or the field has a part of it.
 
-        Raises DocumentDoesNotFit, whose message begins with `what`.
+        Raises DocumentDoesNotFit, whose message begins with `what`. Whatever is written is first built here, so no
+        write chooses between different values under two names of a field.
         """
         if id and self._id is not None and self._id_is_text:
             key = _decoded(members.get(self._id.name))
             if not (self._fits_id(key) and key != "" and folded(str(key)) in folded(id)):
                 members = {**members, self._id.name: id}
         try:
-            loaded: T = self._load(to_json(members))
+            loaded: T = self._load(text := to_json(members))
+            if shapes.has_renamed_fields:  # Only the load has looked at the subclasses that the document names.
+                self._form.check(self._without_id_aliases(members) or text)
         except codec.MISFITS as error:
             refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
             vars(refusal)["document_id"] = id
             raise refusal from error
         return loaded
+
+    def _without_id_aliases(self, members: Members) -> bytes | None:
+        """Return the JSON without the other names of a text id, if it has any. One may have the key, another the id."""
+        if self._id is None or not self._id_is_text or members.keys().isdisjoint(self._id.other_names):
+            return None
+        return to_json({name: text for name, text in members.items() if name not in self._id.other_names})
 
     def _loss_error(self, loss: object) -> DocumentDoesNotFit:
         return DocumentDoesNotFit(f"the {self._title} cannot be stored exactly: {loss}")
@@ -353,15 +359,13 @@ class ClassModel(Model[T]):
                 raise
             read_value = self._build_object(members, "new")  # stands for the id that it will get
         if not is_instance and self._classes:  # Store the object that the mapping was read as.
-            if shapes.has_renamed_fields:
-                self._refuse_hidden_values(to_json(members), "")
             set_defaults(read_value)
             return self.members(read_value) | metadata
         if loss := loss_of(value, read_value, self.kind, converts=not is_instance, skipped=self.id_attribute):
             raise self._loss_error(loss)
         members = members if is_instance else members | self.dump(read_value)
-        if self._form.has_several_names:  # An extra field may have the other name of a declared one.
-            self._refuse_hidden_values(to_json(members), "")
+        if not is_instance and self._form.has_several_names:  # The dump of a TypedDict has the current names.
+            members = self.current(members)
         return members | metadata if metadata else members
 
     def _converted(self, value: Any) -> Any:
@@ -380,6 +384,8 @@ class ClassModel(Model[T]):
         text = object_text(value, self._dump, type(value) is self._self_serializing_class)
         try:
             read_value = self._load(text)
+            if shapes.has_renamed_fields:
+                self._form.check(text)
         except codec.MISFITS:
             return None
         is_usual = len(text) > len(b"{}") and text.find(b'"@metadata"') < 0
@@ -541,8 +547,6 @@ class ClassModel(Model[T]):
         if not all(member.is_passive for member in self._family()):
             merged = self._upgraded(stored, merged, target_fields, id)
         read_value = self._build_object(merged, id, _describe_updated(id))
-        if shapes.has_renamed_fields:  # A new value may be a dict, which is about to be replaced by its object.
-            self._refuse_hidden_values(to_json(merged), id)
         shape = shape_of(type(read_value)) or self.shapes[0]
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")

@@ -73,8 +73,8 @@ def put_table(
             rows = check_own_ids(documents, rows) if id == "id" else rows
             other_names = {} if id is None else _other_names(documents)
             rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
-        if id is not None and (spellings := _spellings_of_fields(documents)):
-            rows = _refuse_two_values(rows, spellings)
+        if id is not None and documents.model.shapes:
+            rows = _refuse_two_values(rows, documents.model.shapes, id)
         if id is None:
             values = NewRows(documents.model.kind, table).restore_all(rows)
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
@@ -98,18 +98,20 @@ def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
     return {name: field.read_names for field in fields if field.has_history for name in field.read_names}
 
 
-def _spellings_of_fields(documents: Documents[Any]) -> set[tuple[str, ...]]:
-    """Return the names of each renamed field, unless a related class has separate fields for two of them."""
-    family = [shape for base in documents.model.shapes for shape in base.family()]
-    spellings = set(_other_names(documents).values())
-    return {names for names in spellings if all(len(shape.by_name.keys() & names) < 2 for shape in family)}
+def _refuse_two_values(rows: Iterator[Row], classes: Sequence[shapes.Shape], id_column: str | None) -> Iterator[Row]:
+    """Yield the rows, and raise InvalidArgument at one that has different values in two columns of one field."""
 
+    @cache
+    def synonyms_among(*columns: str) -> list[list[str]]:
+        by_place: dict[Names, list[str]] = {}
+        for column in columns:
+            if column != id_column:
+                by_place.setdefault(current_names(classes, column.split(".")), []).append(column)
+        return [names for names in by_place.values() if len(names) > 1]
 
-def _refuse_two_values(rows: Iterator[Row], spellings: set[tuple[str, ...]]) -> Iterator[Row]:
-    """Yield the rows, and raise InvalidArgument at one that has different values under two names of a field."""
     for row in rows:
-        for names in spellings:
-            filled = [name for name in names if row.get(name) is not None]
+        for names in synonyms_among(*row):
+            filled = [name for name in names if row[name] is not None]
             if different := [name for name in filled[1:] if not is_same_cell(row[name], row[filled[0]])]:
                 raise InvalidArgument(
                     f"a row has different values in '{filled[0]}' and '{different[0]}', which are names of one field. "

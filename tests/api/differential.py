@@ -363,8 +363,8 @@ def check_delete(selection: Any, things: Any, objects: dict[str, Any], expected:
 def check_class(db: pynori.Database, name: str, library: str, fields: list[Column], seed: int) -> None:
     dice = random.Random(seed)
     kind = dict if library == "dict" else class_of(library, fields)
+    db.collection(name).where().delete()  # An earlier class may have left values under its aliases.
     things = db.collection(kind, name)
-    things.where().delete()
     objects = fill(db, things, kind, fields, dice)
     for number in range(CASES_PER_CLASS):
         case = case_of(things, fields, list(objects), dice)

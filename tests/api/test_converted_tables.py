@@ -250,5 +250,5 @@ def test_two_values_under_the_names_of_one_field_are_refused(memory):
     _, results, _ = store(memory, [{"visits": 3}, {"hits": 7}])
     pages = memory.collection(make_dataclass("Row", [("hits", Annotated[int, pynori.Formerly("visits")], 0)]))
     pages.put_many(results.to_pandas(), id="id", original=results)
-    with pytest.raises(errors.InvalidArgument, match="different values in 'hits' and 'visits'"):
+    with pytest.raises(errors.InvalidArgument, match="different values in 'visits' and 'hits'"):
         pages.put_many(results.to_pandas().fillna(0), id="id", original=results)

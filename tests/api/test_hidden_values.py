@@ -633,16 +633,60 @@ GIVEN_TWICE = {
     "assigned": lambda pages: pages.update(1, sections=[NESTED]),
     "assigned to all": lambda pages: pages.where().update(notes={"a": NESTED}),
     "appended": lambda pages: pages.update(1, lambda page: page.sections.append(NESTED)),
-    "returned": lambda pages: pages.update(1, lambda page: BOTH),
+    "appending": lambda pages: pages.update(1, sections=pages.fields.sections.appending(NESTED)),
+    "by path": lambda pages: pages.update(1, {"notes.b": NESTED}),
 }
 
 
 @pytest.mark.parametrize("write", GIVEN_TWICE.values(), ids=GIVEN_TWICE)
 def test_a_class_does_not_choose_between_two_given_values(db, write):
     db.collection("Pages").put(OLD, id=1)
-    with pytest.raises(InvalidArgument):
+    with pytest.raises(InvalidArgument, match="different values"):
         write(db.collection(Page))
     assert list(db.collection("Pages").where()) == [OLD]
+
+
+def test_flattened_columns_of_one_field_must_agree(db):
+    sales = db.collection(make_dataclass("Sale", [("part", Section)]))
+    db.collection("Sales").put({"part": {"words": 1}}, id=1)
+    table = pd.DataFrame([{"id": "sales/1", "part.words": 1, "part.length": 7}])
+    with pytest.raises(InvalidArgument, match="different values"):
+        sales.put_many(table, id="id", columns=["part.words", "part.length"])
+    assert sales[1].part == Section(1)
+
+
+def test_a_typed_dict_does_not_drop_a_write_to_a_former_name(db):
+    class Counted(TypedDict):
+        hits: Annotated[int, Formerly("visits")]
+
+    db.collection("Pages").put({"visits": 3}, id=1)
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        db.collection(Counted, "Pages").update(1, lambda page: page.update(visits=99))
+
+
+def test_an_update_keeps_an_alias_that_another_field_reads(db):
+    class Shared(pydantic.BaseModel):
+        low: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("low", "both"))
+        high: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("both", "high"))
+
+    db.collection("Ranges").put({"both": 5}, id=1)
+    ranges = db.collection(Shared, "Ranges")
+    assert ranges.update(1, low=1).high == 5
+    with pytest.raises(InvalidArgument, match="another field uses too"):
+        ranges.update(1, high=9)
+    assert db.get("ranges/1") == {"both": 5, "low": 1}
+
+
+def test_a_table_restores_objects_whose_id_has_an_alias(db):
+    class Imported(pydantic.BaseModel, populate_by_name=True):
+        id: str | None = pydantic.Field(None, alias="_id")
+
+    rows = db.collection(Imported)
+    rows.put(Imported(id="7"))
+    table = rows.where().all().to_pandas()
+    rows.delete("7")
+    rows.put_many(table, id="id")
+    assert rows["7"] == Imported(id="7")
 
 
 @dataclass

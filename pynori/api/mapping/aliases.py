@@ -14,12 +14,18 @@ from pynori.errors import InvalidArgument
 def drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Shape) -> None:
     """Remove the properties under the aliases of some changed fields, or an old value might win over the new one.
 
-    An alias that is the name of another field is kept.
+    A name that another field has or reads is kept. Raises InvalidArgument if the value under it would win.
     """
-    own_names = {field.name for field in shape.fields}
-    for name in (name for alias_owner in fields for name in alias_owner.other_names):
-        if name not in own_names:
+    kept_names = shape.shared_names.union(shape.by_name)
+    for field in fields:
+        for name in set(field.other_names) - kept_names:
             members.pop(name, None)
+        source = next((name for name in field.read_names if name in members), field.name)
+        if field.name in members and members[source] != members[field.name]:
+            raise InvalidArgument(
+                f"{shape.of.__name__}.{field.attribute} cannot be changed, because it is read from '{source}', which "
+                f"another field uses too. Put '{field.name}' first in its AliasChoices."
+            )
 
 
 def check_aliases(kind: Any) -> None:

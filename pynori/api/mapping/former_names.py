@@ -152,6 +152,7 @@ class CurrentForm:
         if (
             CLASS in members
             and CLASS not in records[0].by_name
+            and not _is_sole_root(records)
             and str(decode(members[CLASS])) not in marks_in_root(records)
         ):
             with suppress(ValueError):
@@ -183,6 +184,11 @@ def report_missed_name(kind: Any, message: str) -> None:
     if any(field.former_names for shape in family for field in shape.fields):
         raise InvalidQuery(message)
     warn_caller(message)
+
+
+def _is_sole_root(records: list[Shape]) -> bool:
+    """Return whether only one root model can read a value, whatever its mark. That may be a key of its mapping."""
+    return records[0].root is not None and sum(1 for base in records for _ in base.family()) == 1
 
 
 def _sign_of(name: str) -> bytes:

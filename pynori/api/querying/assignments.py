@@ -21,7 +21,7 @@ import msgspec
 
 from pynori.api.computed import Computed, computed, source_of, value_under
 from pynori.api.document import METADATA, Members, members_of
-from pynori.api.mapping import codec, dumpers
+from pynori.api.mapping import codec, dumpers, loaders, shapes
 from pynori.api.mapping.converters import converted_field
 from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.identities import Baseline, holds_objects
@@ -296,7 +296,9 @@ def _as_declared(shape: Shape, field: FieldShape, value: Any) -> Any:
     if field.is_custom or not has_dicts or not any(map(shape_of, types_within(field.kind))):
         return value
     with suppress(*codec.MISFITS):  # Whether the value fits is left to the class.
-        read = field_loader(field)(dumpers.field_text(shape, field, value))
+        read = field_loader(field)(text := dumpers.field_text(shape, field, value))
+        if shapes.has_renamed_fields:
+            loaders.current_form_of(field.kind).check(text)
         if loss_of(value, read, field.kind, converts=True) is None:
             return read
     return value
