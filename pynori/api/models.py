@@ -128,12 +128,12 @@ class ClassModel(Model[T]):
     def read(self, stored: Stored) -> T:
         if self._reads_whole is not None:
             try:
-                loaded: T = self._load(stored.json)
+                loaded: T = self._load(text := stored.json)
             except codec.MISFITS:
                 self._reads_whole = None  # it may forbid unknown fields
             else:
-                if shapes.has_renamed_fields:
-                    self._refuse_hidden_values(stored.json, stored.id)
+                if self._form.has_several_names or (shapes.has_renamed_fields and text.find(b'"@class"') >= 0):
+                    self._refuse_hidden_values(text, stored.id)
                 if type(loaded) is self._reads_whole:
                     if self._id is None:
                         return loaded

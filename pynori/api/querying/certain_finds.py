@@ -7,6 +7,7 @@ result, or if a result does not fit its class. `matching.py` then reads the sele
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from pynori.api.connected import running_transactions
@@ -26,6 +27,8 @@ from pynori.api.results import fresh_answer
 from pynori.documents.finds import ALL_MATCHES, DOUBTED, FindMode, with_page
 from pynori.errors import DocumentDoesNotFit
 from pynori.runtime.scheduling.waits import run_blocking
+
+_json_of = attrgetter("json")
 
 
 class Page[T](NamedTuple):
@@ -47,9 +50,9 @@ def read_page[T](documents: Documents[T], criteria: Criteria, limit: int | None,
     versions, total = found or _ask(documents, Lookup(find_clause(plan_json), take=take, skip=skip))
     if total >= DOUBTED:
         return None
-    read: Any = _read_dict if documents.model is DICTS else documents.model.read
+    model = documents.model
+    unread: Any = map(Document.from_json, map(_json_of, versions)) if model is DICTS else map(model.read, versions)
     try:
-        unread = map(read, versions)
         objects = list(unread) if len(versions) <= LOOP_ROWS_MAX else run_blocking(list, unread)
     except DocumentDoesNotFit:
         return None
@@ -77,10 +80,6 @@ def _plan(documents: Documents[Any], criteria: Criteria, keys: tuple[SortKey, ..
 def _give_up() -> bool:
     """Only a plan that no value index serves asks about RQL. It is left to `matching.py`."""
     raise NeedsClient
-
-
-def _read_dict(stored: Stored) -> Document:
-    return Document.from_json(stored.json)
 
 
 def _ask(documents: Documents[Any], lookup: Lookup) -> tuple[Sequence[Stored], int]:
