@@ -35,6 +35,7 @@ from pynori.api import queries
 from pynori.api.backend import Load, Query, Question
 from pynori.api.documents import Documents
 from pynori.api.edit_types import NeedsClient
+from pynori.api.former_names import has_former_names
 from pynori.api.mapping.marks import CLASS
 from pynori.api.names import folded, quoted
 from pynori.api.options import Options
@@ -45,7 +46,9 @@ from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.edit_plans import filter_plan
 from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
+from pynori.api.querying.needed_fields import refuse_hidden_value, tested_paths
 from pynori.api.querying.one_moment import OneMoment
+from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row, SpooledRow, read_records, set_ids
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
 from pynori.api.querying.sort_keys import SortKey
@@ -409,6 +412,8 @@ class Matching[T]:
     def _test_rows(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
         if self.wants_objects:
             read_records(rows)
+        if self._renamed_paths and not self.skips_invalid:
+            self._refuse_hidden_values(rows)
         if self._rql_parts:
             matches = self._confirmed_among(rows, unconfirmed)
         else:
@@ -423,6 +428,20 @@ class Matching[T]:
             matches = list(filter(self._check_mark, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
+
+    def _refuse_hidden_values(self, rows: list[Row[T]]) -> None:
+        """Raise DocumentDoesNotFit for a candidate that has two values for a field of the condition."""
+        for row in rows:
+            if not row.is_valid() and self._is_member(row):
+                for path in self._renamed_paths:
+                    refuse_hidden_value(row, path)
+
+    @cached_property
+    def _renamed_paths(self) -> list[FieldPath]:
+        """The fields with several names that the condition tests in Python."""
+        if not has_former_names(self.documents.model):
+            return []
+        return [path for path in tested_paths(self.condition, None) if path.is_renamed]
 
     def _check_mark(self, row: Row[T]) -> bool:
         """Return whether to keep a match. Raises DocumentDoesNotFit for an unknown mark, unless that is skipped."""

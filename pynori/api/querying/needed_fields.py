@@ -1,6 +1,7 @@
 """Decides whether a call that needs only some fields may use a document that does not fit its class.
 
-It may if the document has those fields. A missing one may have been renamed, so it is never taken for None.
+It may if the document has one value for each of those fields. A missing one may have been renamed, so it is never taken
+for None. One with different values under two of its names is never tested, sorted or returned.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from pynori.api.increments import decode_exactly
 from pynori.api.mapping import shapes
 from pynori.api.querying.comparisons import Comparison, paths_in
 from pynori.api.querying.conditions import AllOf, AnyItem, AnyOf, Condition, FieldTest, Not, Rql
@@ -18,11 +20,32 @@ from pynori.rql import ast, parse
 
 
 def require_fields(row: Row[Any], paths: Iterable[FieldPath]) -> Any:
-    """Return the record of a row. Raises DocumentDoesNotFit if it is invalid and lacks one of these fields."""
+    """Return the record of a row. Raises DocumentDoesNotFit if it is invalid and lacks one value for these fields."""
     record = row.record
-    if not row.fits and any(_lacks(record, path.steps) for path in paths if not _is_optional(path)):
-        row.require_object()
+    if row.fits:
+        return record
+    for path in paths:
+        refuse_hidden_value(row, path)
+        if not _is_optional(path) and _lacks(record, path.steps):
+            row.require_object()
     return record
+
+
+def refuse_hidden_value(row: Row[Any], path: FieldPath) -> None:
+    """Raise DocumentDoesNotFit if an invalid document has different values under two names of a field."""
+    if path.is_renamed and not row.is_valid() and _hides_value(decode_exactly(row.stored.json), path.steps):
+        row.require_object()
+
+
+def _hides_value(holder: Any, steps: Sequence[Step]) -> bool:
+    if isinstance(holder, list):
+        return any(_hides_value(item, steps) for item in holder)
+    if not steps or not isinstance(holder, dict):
+        return False
+    values = [holder[name] for name in steps[0].read_names or (steps[0].name,) if name in holder]
+    if any(other is not None and other != values[0] for other in values[1:]):
+        return True
+    return bool(values) and _hides_value(values[0], steps[1:])
 
 
 def _is_optional(path: FieldPath) -> bool:
@@ -41,8 +64,8 @@ def _lacks(holder: Any, steps: Sequence[Step]) -> bool:
     return not steps[0].is_key
 
 
-def tested_paths(condition: Condition, root: FieldPath) -> Iterator[FieldPath]:
-    """Yield the fields on which a condition rests."""
+def tested_paths(condition: Condition, root: FieldPath | None) -> Iterator[FieldPath]:
+    """Yield the fields on which a condition rests. Those of its RQL parts are looked up in `root`, or left out."""
     match condition:
         case FieldTest():
             yield condition.path
@@ -57,7 +80,7 @@ def tested_paths(condition: Condition, root: FieldPath) -> Iterator[FieldPath]:
         case Comparison():
             for term in condition.operands:
                 yield from paths_in(term)
-        case Rql():
+        case Rql() if root is not None:
             text = condition.clause.text.format(*["$value"] * len(condition.clause.values))
             where = parse(f"from Documents where {text}").where
             assert where is not None

@@ -82,7 +82,6 @@ class Step(NamedTuple):
     is_key: bool = False  # It is the key of a dict, and not a field that a class declares.
     read_names: tuple[str, ...] = ()  # All its names in documents, the one that counts first, if it has several.
     has_history: bool = False  # as in `FieldShape`
-    has_former_names: bool = False  # `Formerly` declares some of its names.
 
 
 @dataclass(frozen=True, eq=False)
@@ -358,7 +357,6 @@ class FieldPath:
         read_names = tuple(dict.fromkeys([*field.read_names, field.name, *aliases])) if aliases else ()
         has_history = any(declared.has_history for declared in fields)
         step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names, has_history=has_history)
-        step = step._replace(has_former_names=any(declared.former_names for declared in fields))
         id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
         is_id_field = not self.steps and attribute == id_attribute
         receives_key = is_id_field and optional_key_type(field) is not None
@@ -427,7 +425,6 @@ def _spellings_of(step: Step) -> Iterable[Step]:
             rql=step.rql if name == step.name else rql,
             read_names=(),
             has_history=False,
-            has_former_names=False,
         )
 
 

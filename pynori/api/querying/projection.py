@@ -60,7 +60,7 @@ def selected(path: FieldPath) -> str:
 
 def former_columns(paths: Sequence[FieldPath]) -> dict[str, FieldPath]:
     """Return further columns, by title, which show whether a document has a value under a former name."""
-    renamed = [path for path in paths if any(step.has_former_names for step in path.steps)]
+    renamed = [path for path in paths if path.is_renamed]
     spellings = (spelling for path in renamed for spelling in path.spellings[1:])
     return {f"@former{position}": spelling for position, spelling in enumerate(spellings)}
 

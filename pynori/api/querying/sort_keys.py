@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from pynori.api.names import folded
 from pynori.api.querying.conditions import comparable
+from pynori.api.querying.needed_fields import refuse_hidden_value
 from pynori.api.querying.paths import LISTS, FieldPath, has_own_order
 from pynori.api.querying.rows import Row, SpooledRow, read_records
 
@@ -29,6 +30,8 @@ class SortKey(NamedTuple):
         if type(row) is SpooledRow:
             return row.ranks[row.keys.index(self)]
         values = self.path.values_of(row.record)
+        if not row.fits:
+            refuse_hidden_value(row, self.path)
         if len(values) == 1:
             return rank_of(values[0], self.ignores_case)
         ranks = map(rank_of, values, repeat(self.ignores_case))
