@@ -771,7 +771,7 @@ _field_loaders: LruCache[int, tuple[FieldShape, loaders.Loader]] = LruCache(shap
 def field_loader(field: FieldShape) -> loaders.Loader:
     """Return the cached function that parses JSON into a value of this field."""
     if (entry := _field_loaders.get(id(field))) is None:
-        entry = field, loaders.loader_of(field.kind)
+        entry = field, loaders.loader_of_field(field)
         _field_loaders.put(id(field), entry)
     return entry[1]
 

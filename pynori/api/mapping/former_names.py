@@ -25,6 +25,7 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import content_of, shapes_within
 from pynori.api.mapping.history import split_annotation
 from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
+from pynori.api.mapping.nested_aliases import Reader, has_nested_aliases, shape_in_model
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
@@ -42,17 +43,25 @@ _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
 
-    `fits` says whether an annotation can read some JSON, which decides among the members of a union.
+    `fits` says whether an annotation can read some JSON, which decides among the members of a union. `reader` and
+    `model`, the pydantic model around the annotation, decide the names of nested classes (`nested_aliases.py`).
     """
 
-    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
+    def __init__(
+        self, kind: Any, fits: Callable[[Any, bytes], bool], reader: Reader = "documents", model: Shape | None = None
+    ) -> None:
         self._kind = kind
         self._fits = fits
+        self._reader = reader
+        self._model = model
         classes = list(shapes_within(kind))
         for shape in classes:
             _validate(shape)
-        # A library reads its own aliases, so only `Formerly` needs a conversion before a read.
-        self.is_needed_to_read = any(field.former_names for shape in classes for field in shape.fields)
+        self.is_needed_to_read = any(map(_is_converted_for_reads, classes))
+        outer_models = list(filter(has_nested_aliases, classes if model is None else [model, *classes]))
+        self.has_nested_aliases = bool(outer_models)
+        spelling = "codec" if reader == "codec" else "pydantic"
+        classes += [shape_in_model(shape, outer, spelling) for outer in outer_models for shape in classes]
         renamed = [field for shape in classes for field in shape.with_several_names]
         self.has_several_names = bool(renamed)
         names = {name for field in renamed for name in field.other_names}
@@ -65,7 +74,7 @@ class CurrentForm:
         if not self._may_differ(text):
             return text
         stored = msgspec.Raw(text)
-        current = self._convert_value(self._kind, stored)
+        current = self._convert_value(self._kind, stored, self._model)
         return text if current is stored else bytes(current)
 
     def check(self, text: bytes) -> None:
@@ -74,6 +83,7 @@ class CurrentForm:
         if has_both_names or _MARK_SIGN in text:
             strict = copy(self)
             strict._refuses_hidden = True
+            strict._reader = "pydantic"
             strict.of_text(text)
 
     def of_members(self, members: Members) -> Members:
@@ -108,26 +118,33 @@ class CurrentForm:
     def _may_differ(self, text: bytes) -> bool:
         return max(map(text.find, self._signs)) >= 0
 
-    def _convert_value(self, kind: Any, text: msgspec.Raw) -> msgspec.Raw:
+    def _convert_value(self, kind: Any, text: msgspec.Raw, model: Shape | None) -> msgspec.Raw:
         if not (is_object(text) or is_list(text)) or not self._may_differ(bytes(text)):
             return text
         kind = self._option_for(kind, text)
         if registered(shapes.origin_of(kind)):
             return text
+        shape = shape_of(kind)
+        if shape is not None and shape.library == "pydantic":
+            model = shape
         if (content := content_of(kind)) is not None:
-            return self._convert_value(content, text)
+            return self._convert_value(content, text, model)
         stored: Any = texts_of_items(text) if is_list(text) else members_of(text)
         current = stored
         if is_list(text):
             if shapes.is_sequence(kind):
-                current = [self._convert_value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
-        elif (shape := shape_of(kind)) is not None:
-            current = self._convert_record(shape, stored)
+                current = [
+                    self._convert_value(shapes.item_of(kind, index), item, model) for index, item in enumerate(stored)
+                ]
+        elif shape is not None:
+            current = self._convert_record(shape, stored, model)
         elif shapes.is_mapping(kind):
-            current = {key: self._convert_value(shapes.item_of(kind), item) for key, item in stored.items()}
+            current = {key: self._convert_value(shapes.item_of(kind), item, model) for key, item in stored.items()}
         return text if current == stored else msgspec.Raw(to_json(current))
 
-    def _convert_record(self, shape: Shape, stored: Members) -> Members:
+    def _convert_record(self, shape: Shape, stored: Members, model: Shape | None) -> Members:
+        if model is not None and model is not shape:
+            shape = shape_in_model(shape, model, self._reader)
         if self._refuses_hidden:
             for field in shape.with_several_names:
                 _refuse_hidden_value(shape, field, stored)
@@ -140,8 +157,10 @@ class CurrentForm:
             for name in field.other_names:
                 members.pop(name, None)
         for field in shape.fields:
-            if field.name in members:
-                members[field.name] = self._convert_value(field.kind, members[field.name])
+            # A serializer may write any names, and its validator expects those.
+            keeps_names = field.is_custom and self._reader != "documents" and not self._refuses_hidden
+            if field.name in members and not keeps_names:
+                members[field.name] = self._convert_value(field.kind, members[field.name], model)
         return members
 
     def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:
@@ -184,6 +203,13 @@ def report_missed_name(kind: Any, message: str) -> None:
     if any(field.former_names for shape in family for field in shape.fields):
         raise InvalidQuery(message)
     warn_caller(message)
+
+
+def _is_converted_for_reads(shape: Shape) -> bool:
+    """Return whether the library of a class needs the current form. Only a pydantic model reads its own aliases."""
+    if shape.library != "pydantic":
+        return bool(shape.renamed)
+    return any(field.former_names for field in shape.fields)
 
 
 def _is_sole_root(records: list[Shape]) -> bool:

@@ -18,7 +18,8 @@ def with_derived_names(model: Any, former_names: Sequence[str]) -> tuple[str, ..
 def _derive_names(model: Any, attribute: str) -> list[str]:
     if issubclass(model, msgspec.Struct):
         return _encode_names([attribute], _rename_option_of(model)) if attribute.isidentifier() else []
-    generator = getattr(model, "model_config", {}).get("alias_generator")
+    config = getattr(model, "model_config", None) or getattr(model, "__pydantic_config__", {})
+    generator = config.get("alias_generator")
     if generator is None:
         return []
     try:

@@ -24,6 +24,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 
+from pynori.api.mapping.core_schemas import aliases_within
 from pynori.api.mapping.forward_references import complete_inner_models, is_complete, try_to_complete
 from pynori.api.mapping.hidden_types import reveal_hidden_types
 from pynori.api.mapping.history import refuse_as_default, split_annotation, split_notes
@@ -57,6 +58,8 @@ class FieldShape(NamedTuple):
     former_names: tuple[str, ...] = ()  # Those of `other_names` that `Formerly` declares.
     # `name` and `other_names`, of which the first that a document has counts. It is empty if only pydantic can tell.
     read_names: tuple[str, ...] = ()
+    # Its pydantic model, if that holds a dataclass or a TypedDict with aliases (`nested_aliases.py`).
+    aliasing_model: type | None = None
 
     @property
     def has_history(self) -> bool:
@@ -197,7 +200,7 @@ def _shape_of(owner: Any) -> Shape | None:
             )
             for declared in dataclasses.fields(model)
         ]
-        return Shape(owner, "dataclass", fields, is_passive)
+        return Shape(owner, "dataclass", _with_own_aliases(model, fields), is_passive)
     fields = []
     for declared in model.__attrs_attrs__:
         factory = getattr(declared.default, "factory", None)
@@ -209,6 +212,25 @@ def _shape_of(owner: Any) -> Shape | None:
     return Shape(
         owner, "attrs", fields, is_passive and not any(declared.validator for declared in model.__attrs_attrs__)
     )
+
+
+def _with_own_aliases(model: Any, fields: list[FieldShape]) -> list[FieldShape]:
+    """Give the fields of a pydantic dataclass their aliases as other names. They are stored under their attributes.
+
+    An alias that names another field too is left out, because a property can move to only one field.
+    """
+    aliases = aliases_within(model).get(model)
+    if not aliases:
+        return fields
+    choices = {field.name: [field.name] for field in fields}
+    for attribute in choices.keys() & aliases.keys():
+        choices[attribute] += [name for name in aliases[attribute].choices if isinstance(name, str)]
+        choices[attribute].append(aliases[attribute].written)
+    uses = Counter(name for field in fields for name in {*choices[field.name], *field.former_names})
+    return [
+        with_names(field, [field.name, *(name for name in choices[field.name] if uses[name] == 1)], field.former_names)
+        for field in fields
+    ]
 
 
 def _converter_of(attribute: Any) -> Callable[[Any], Any] | None:
@@ -231,7 +253,7 @@ def set_field(record: Any, attribute: str, value: Any) -> None:
 def _field(model: Any, attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
     kind, former_names = split_annotation(kind)
     field = FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
-    return _with_names(field, [name], with_derived_names(model, former_names) + _inherited_names(model, attribute))
+    return with_names(field, [name], with_derived_names(model, former_names) + _inherited_names(model, attribute))
 
 
 def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
@@ -244,7 +266,7 @@ def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
     return ()
 
 
-def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
+def with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
     """Return a field with all its names. `choices` has the names and alias paths that its library tries, in order."""
     names = tuple(dict.fromkeys(name for name in (*choices, *former_names) if isinstance(name, str)))
     is_known = field.is_stored and field.name in choices and all(isinstance(choice, str) for choice in choices)
@@ -285,6 +307,7 @@ def _of_pydantic(model: Any) -> Shape:
     fields_with_serializer = {
         name for serializer in decorators.field_serializers.values() for name in serializer.info.fields
     }
+    has_nested_aliases = any(aliases_within(model).values())
     fields = []
     for attribute, info in model.model_fields.items():
         refuse_as_default(info.default)
@@ -301,9 +324,10 @@ def _of_pydantic(model: Any) -> Shape:
             is_stored=not info.exclude,
             is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
             is_constrained=bool(notes) or "Annotated" in repr(kind),
+            aliasing_model=model if has_nested_aliases else None,
         )
         former_names = with_derived_names(model, former_names + inner_names) + _inherited_names(model, attribute)
-        fields.append(_with_names(field, _choices_of(model, attribute), former_names))
+        fields.append(with_names(field, _choices_of(model, attribute), former_names))
     if getattr(model, "__pydantic_root_model__", False):
         shape = Shape(model, "pydantic", [], is_passive=False)
         shape.root = fields[0]

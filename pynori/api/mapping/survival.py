@@ -16,7 +16,7 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 from pynori.api.mapping import shapes
-from pynori.api.mapping.shapes import Shape, item_of, shape_of
+from pynori.api.mapping.shapes import FieldShape, Shape, item_of, shape_of
 from pynori.api.values import registered, to_json
 
 _PLAIN = (str, bytes, int, float, Decimal, list, tuple, dict, set)
@@ -90,12 +90,19 @@ def _first_loss(losses: Any) -> Loss | None:
     return next((loss._replace(path=step + loss.path) for step, loss in losses if loss is not None), None)
 
 
+def _given_value(given: Any, read: Any, shape: Shape, field: FieldShape) -> Any:
+    """Return the value of a field. A TypedDict may have it under a former name, or under an alias of a model."""
+    if shape.library != "typed dict":
+        return shape.value_of(given, field)
+    return next((given[name] for name in field.read_names if name in given), shape.value_of(read, field))
+
+
 def _loss_in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped: str | None) -> Loss | None:
     """Return the first loss among the fields of two objects of one class, including pydantic's extra and
     private ones.
     """
     parts = [
-        (field.attribute, shape.value_of(given, field), shape.value_of(read, field), field.kind)
+        (field.attribute, _given_value(given, read, shape, field), shape.value_of(read, field), field.kind)
         for field in shape.fields
         if field.is_stored and field.attribute != skipped
     ]

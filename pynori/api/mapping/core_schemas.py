@@ -1,0 +1,70 @@
+"""Finds the aliases that pydantic gives to the fields of dataclasses and TypedDicts.
+
+They may come from a field, from its class, or from the alias generator of a model around that. pydantic has combined
+all of these in the *core schema* of the outermost class, which consists of nested dicts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+
+class Aliases(NamedTuple):
+    """The name under which pydantic writes a field, and the names and alias paths that it reads, in order."""
+
+    written: str
+    choices: list[str | list[str | int]]
+
+
+def aliases_within(owner: Any) -> dict[type, dict[str, Aliases]]:
+    """Return the aliases in a pydantic model or dataclass, by class and attribute. Nested models are left out."""
+    schema = vars(owner).get("__pydantic_core_schema__")
+    if not isinstance(schema, dict):  # The class has nothing to do with pydantic, or is not fully defined.
+        return {}
+    aliases: dict[type, dict[str, Aliases]] = {}
+    for node in _nodes_of(schema, owner):
+        if node.get("type") not in ("dataclass", "typed-dict") or not isinstance(node.get("cls"), type):
+            continue
+        reads_aliases = node.get("config", {}).get("validate_by_alias", True)
+        aliases[node["cls"]] = {
+            attribute: _aliases_of(attribute, field, reads_aliases)
+            for attribute, field in _fields_of(node).items()
+            if field.get("validation_alias") or field.get("serialization_alias")
+        }
+    return aliases
+
+
+def _nodes_of(schema: dict[str, Any], owner: type) -> Iterator[dict[str, Any]]:
+    definitions = {definition["ref"]: definition for definition in schema.get("definitions", ())}
+    pending: list[Any] = [schema["schema"] if definitions else schema]
+    visited_ids = set()
+    while pending:
+        node = pending.pop()
+        if not isinstance(node, dict | list | tuple) or id(node) in visited_ids:
+            continue
+        visited_ids.add(id(node))
+        if not isinstance(node, dict):
+            pending += node
+        elif node.get("type") == "definition-ref":
+            pending.append(definitions.get(node.get("schema_ref")))
+        elif node.get("type") != "model" or node.get("cls") is owner:
+            yield node
+            pending += node.values()
+
+
+def _fields_of(node: dict[str, Any]) -> dict[str, Any]:
+    if node["type"] == "typed-dict":
+        return dict(node["fields"])
+    while node["type"] != "dataclass-args" and "schema" in node:  # Validators wrap the arguments.
+        node = node["schema"]
+    return {field["name"]: field for field in node.get("fields", ())}
+
+
+def _aliases_of(attribute: str, field: dict[str, Any], reads_aliases: bool) -> Aliases:
+    alias = field.get("validation_alias") if reads_aliases else None
+    if not isinstance(alias, list):
+        alias = [alias or attribute]
+    paths = alias if isinstance(alias[0], list) else [alias]
+    choices = [path[0] if len(path) == 1 else path for path in paths]
+    return Aliases(field.get("serialization_alias") or attribute, choices)

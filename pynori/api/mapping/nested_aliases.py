@@ -1,0 +1,56 @@
+"""Names the fields of a dataclass or a TypedDict that is inside a pydantic model.
+
+Two libraries handle such an object. pydantic uses its aliases. The codec uses its attributes, and takes over for marks,
+Decimals and assigned values. Documents therefore have either form, and keep it. Each library gets the JSON with the
+names that it reads, so that neither ignores a value.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import lru_cache
+from typing import Literal
+
+from pynori.api.mapping.core_schemas import Aliases, aliases_within
+from pynori.api.mapping.naming_rules import with_derived_names
+from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, with_names
+
+# Whom the names are for. In "documents", an alias and an attribute stay as they are.
+Reader = Literal["documents", "pydantic", "codec"]
+
+
+@lru_cache(CLASSES_CACHED)
+def _aliases_in(model: Shape) -> dict[type, dict[str, Aliases]]:
+    return aliases_within(model.of)
+
+
+def has_nested_aliases(shape: Shape) -> bool:
+    """Return whether a class is a pydantic model that holds a dataclass or a TypedDict with aliases."""
+    return shape.library == "pydantic" and any(_aliases_in(shape).values())
+
+
+@lru_cache(CLASSES_CACHED)
+def shape_in_model(shape: Shape, model: Shape, reader: Reader) -> Shape:
+    """Return the shape of a class inside a model. The name of each field is the one that `reader` needs."""
+    aliases = _aliases_in(model).get(shape.of)
+    if not aliases:
+        return shape
+    names = {attribute: _names_of(attribute, alias) for attribute, alias in aliases.items()}
+    uses = Counter(name for field in shape.fields for name in names.get(field.attribute, [field.attribute]))
+
+    def respell(field: FieldShape) -> FieldShape:
+        own_names = names.get(field.attribute, [])
+        # Only pydantic can tell what an alias path reads, or a name that several fields have.
+        if reader == "documents" or not own_names or any(uses[name] > 1 for name in own_names):
+            return with_names(field, [field.attribute], field.former_names)
+        written, choices = aliases[field.attribute]
+        name = field.attribute if reader == "codec" else written if written in choices else own_names[0]
+        return with_names(field._replace(name=name), own_names, with_derived_names(model.of, field.former_names))
+
+    return Shape(shape.kind, shape.library, list(map(respell, shape.fields)), shape.is_passive)
+
+
+def _names_of(attribute: str, aliases: Aliases) -> list[str]:
+    """Return all names of a field, the one that counts first. The result is empty if it has an alias path."""
+    names = [choice for choice in aliases.choices if isinstance(choice, str)]
+    return list(dict.fromkeys([*names, aliases.written, attribute])) if names == aliases.choices else []

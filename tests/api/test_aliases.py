@@ -1,0 +1,160 @@
+"""A value reaches its field under every name that the class gives to that field."""
+
+from dataclasses import dataclass, make_dataclass
+from decimal import Decimal
+from typing import Annotated, TypedDict
+
+import pandas as pd
+import pydantic
+import pytest
+from pydantic import AliasChoices, BaseModel, ConfigDict, Field
+from pydantic.alias_generators import to_camel
+
+from pynori import Formerly
+from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument
+
+
+@pydantic.dataclasses.dataclass
+class Aliased:
+    hit_count: int = Field(0, alias="hitCount")
+    page_title: Annotated[str, Field(alias="pageTitle")] = ""
+
+
+@pydantic.dataclasses.dataclass
+class Choosing:
+    hit_count: int = Field(0, validation_alias=AliasChoices("hitCount", "hit_count"))
+    page_title: str = ""
+
+
+@pydantic.dataclasses.dataclass(config=ConfigDict(alias_generator=to_camel))
+class Generated:
+    hit_count: int = 0
+    page_title: str = ""
+
+
+@pytest.mark.parametrize("kind", [Aliased, Choosing, Generated])
+def test_a_pydantic_dataclass_does_not_read_an_alias_as_the_default(db, kind):
+    db.collection("Pages").put({"hitCount": 7}, id=1)
+    db.collection("Pages").put({"hit_count": 8}, id=2)
+    pages = db.collection(kind, "Pages")
+    pages.put({"hitCount": 9}, id=3)
+    assert [pages[key].hit_count for key in (1, 2, 3)] == [7, 8, 9]
+    assert pages.where(pages.fields.hit_count == 0).count() == 0
+    assert pages.where().sum(pages.fields.hit_count) == 24
+    assert pages.increment(1, hit_count=3).hit_count == 10
+    assert db.get("pages/1") == {"hit_count": 10}
+
+
+def test_a_pydantic_dataclass_reads_an_alias_that_names_another_field_as_that_field(db):
+    @pydantic.dataclasses.dataclass
+    class Swapped:
+        low: int = Field(0, alias="high")
+        high: int = Field(0, alias="low")
+
+    db.collection("Ranges").put({"low": 1, "high": 2}, id=1)
+    assert vars(db.collection(Swapped, "Ranges")[1]) == {"low": 1, "high": 2}
+
+
+@dataclass
+class Stats:
+    hit_count: Annotated[int, Formerly("visit_count")] = 0
+    page_title: str = ""
+
+
+@dataclass
+class PricedStats:
+    hit_count: int = 0
+    page_title: str = ""
+    price: Decimal = Decimal(1)
+
+
+class StatsDict(TypedDict, total=False):
+    hit_count: int
+    page_title: str
+
+
+def camel_model(kind):
+    return pydantic.create_model("Page", part=(kind, ...), __config__=ConfigDict(alias_generator=to_camel))
+
+
+def values_of(page):
+    values = page.part if isinstance(page.part, dict) else vars(page.part)
+    return values["hit_count"], values["page_title"]
+
+
+def set_count(page):
+    (page.part if isinstance(page.part, dict) else vars(page.part))["hit_count"] = 5
+
+
+def write_column(pages, column):
+    pages.put_many(pd.DataFrame([{"id": "pages/1", column: 5}]), id="id", columns=[column])
+
+
+NESTED_KINDS = [Aliased, Generated, Stats, PricedStats, StatsDict]
+NESTED_WRITES = {
+    "attributes": lambda pages: pages.put({"part": {"hit_count": 5, "page_title": "Home"}}, id=1),
+    "object in a dict": lambda pages: pages.put({"part": pages[2].part}, id=1),
+    "assigned object": lambda pages: pages.update(1, part=pages[2].part),
+    "assigned aliases": lambda pages: pages.update(1, part={"hitCount": 5, "pageTitle": "Home"}),
+    "function": lambda pages: pages.update(1, set_count),
+    "path": lambda pages: pages.update(1, {"part.hit_count": 5}),
+    "column of the attribute": lambda pages: write_column(pages, "part.hit_count"),
+    "column of the alias": lambda pages: write_column(pages, "part.hitCount"),
+}
+
+
+@pytest.mark.parametrize("write", NESTED_WRITES.values(), ids=NESTED_WRITES)
+@pytest.mark.parametrize("kind", NESTED_KINDS)
+def test_a_write_does_not_reset_the_aliased_fields_of_a_class_within_a_model(db, kind, write):
+    for key, count in (1, 7), (2, 5):
+        db.collection("Pages").put({"part": {"hitCount": count, "pageTitle": "Home"}}, id=key)
+    pages = db.collection(camel_model(kind))
+    write(pages)
+    assert values_of(pages[1]) == (5, "Home")
+    assert db.get("pages/1")["part"].keys() - {"price"} == {"hitCount", "pageTitle"}
+
+
+@pytest.mark.parametrize("kind", NESTED_KINDS)
+def test_a_unique_rule_does_not_miss_the_alias_of_a_class_within_a_model(db, kind):
+    pages = db.collection(camel_model(kind), unique=["part.hit_count"])
+    pages.put_many([{"part": {"hitCount": 1}}, {"part": {"hitCount": 2}}])
+    with pytest.raises(DuplicateValue):
+        pages.put({"part": {"hitCount": 1}})
+
+
+@pytest.mark.parametrize("name", ["visit_count", "visitCount"])
+def test_a_dataclass_within_a_model_does_not_read_a_former_name_as_the_default(db, name):
+    db.collection("Pages").put({"part": {name: 7}}, id=1)
+    pages = db.collection(camel_model(Stats))
+    assert pages[1].part == Stats(7)
+    pages.update(1, set_count)
+    assert pages[1].part == Stats(5)
+
+
+def test_a_subclass_within_a_model_keeps_its_aliased_fields(db):
+    detailed = make_dataclass("DetailedStats", [("top_link", str, "")], bases=(Stats,))
+    model = camel_model(list[Stats])
+    pages = db.collection(model)
+    pages.put(model(part=[Stats(1), detailed(2, top_link="a")]), id=1)
+    pages.update(1, lambda page: setattr(page.part[0], "hit_count", 3))
+    assert pages[1].part == [Stats(3), detailed(2, top_link="a")]
+    pages.update(1, lambda page: page.part.pop() and None)
+    assert pages[1].part == [Stats(3)]
+
+
+def test_a_dataclass_within_a_model_does_not_choose_between_its_attribute_and_its_alias(db):
+    db.collection("Pages").put({"part": {"hitCount": 7, "hit_count": 8}}, id=1)
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        db.collection(camel_model(Stats)).get(1)
+
+
+class Counted(TypedDict):
+    hits: Annotated[int, Formerly("visits")]
+
+
+def test_a_typed_dict_does_not_refuse_a_put_with_only_the_former_name(db):
+    db.collection(Counted, "Pages").put({"visits": 3}, id=1)
+    assert db.get("pages/1") == {"hits": 3}
+    books = db.collection(make_dataclass("Book", [("page", Counted)]))
+    books.put({"page": {"visits": 3}}, id=1)
+    assert books.update(1, page={"visits": 4}).page == {"hits": 4}
