@@ -656,9 +656,11 @@ class ClassModel(Model[T]):
             return None
         is_mapping = not isinstance(value, self._classes) and isinstance(value, Mapping)
         if is_mapping:
-            key = match_keys(self.shapes, self.shapes[0], value).get(self._id.name)
+            key = id_fields.given_key(self._id, match_keys(self.shapes, self.shapes[0], value))
         else:
             key = getattr(value, self._id.attribute, None)
+            if key is None and not isinstance(value, self._classes):
+                key = id_fields.given_key(self._id, dumpers.stored_values(value))
         if key is None and not (self._id_is_text or self.numbers_ids):
             raise InvalidArgument(
                 f"{self._title}.{self._id.attribute} cannot hold a generated id. Set it, or declare it `str | None` or "

@@ -158,3 +158,56 @@ def test_a_typed_dict_does_not_refuse_a_put_with_only_the_former_name(db):
     books = db.collection(make_dataclass("Book", [("page", Counted)]))
     books.put({"page": {"visits": 3}}, id=1)
     assert books.update(1, page={"visits": 4}).page == {"hits": 4}
+
+
+class ById(BaseModel):
+    id: str | None = Field(None, alias="_id")
+    rank: int = 0
+
+
+class ByEitherName(ById, populate_by_name=True):
+    pass
+
+
+class ByChoice(BaseModel):
+    id: int | None = Field(None, validation_alias=AliasChoices("id", "_id"))
+    rank: int = 0
+
+
+@dataclass
+class ByFormerName:
+    id: Annotated[str | None, Formerly("_id")] = None
+    rank: int = 0
+
+
+def put_in_batch(db, rows, row):
+    with db.batch() as batch:
+        rows.put(row, batch=batch)
+
+
+def put_in_session(db, rows, row):
+    with db.session() as session:
+        session.put(row, collection=rows)
+        session.save()
+
+
+PUTS = {
+    "put": lambda db, rows, row: rows.put(row),
+    "insert": lambda db, rows, row: rows.insert(row),
+    "upsert": lambda db, rows, row: rows.upsert(row, on="rank"),
+    "many": lambda db, rows, row: rows.put_many([row]),
+    "table": lambda db, rows, row: rows.put_many(pd.DataFrame([row])),
+    "object": lambda db, rows, row: rows.put(make_dataclass("Request", row)(**row)),
+    "batch": put_in_batch,
+    "session": put_in_session,
+}
+
+
+@pytest.mark.parametrize("put", PUTS.values(), ids=PUTS)
+def test_no_id_is_generated_for_a_key_under_another_name_of_the_id_field(db, put):
+    for kind in ById, ByEitherName, ByChoice, ByFormerName:
+        rows = db.collection(kind, unique=["rank"])
+        for name, key in ("id", 7), ("_id", 8):
+            put(db, rows, {name: key if kind is ByChoice else str(key), "rank": key})
+            assert rows[key].rank == key
+        assert rows.where().count() == 2

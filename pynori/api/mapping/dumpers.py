@@ -136,12 +136,20 @@ def _shape_of_object(value: Any) -> Shape | None:
     return None
 
 
+def stored_values(value: Any) -> dict[str, Any]:
+    """Return the values of a record by their stored names, except those that have a serializer."""
+    own = _shape_of_object(value)
+    if own is None:
+        return {}
+    return {field.name: own.value_of(value, field) for field in own.fields if field.is_stored and not field.is_custom}
+
+
 def _dump_foreign(records: list[Shape], own: Shape, value: Any) -> Any:
     """Prepare an object of another class for being read as one of `records`, so that the objects in it keep theirs.
 
     The marks are those that the reader needs. Its own class may need none for the same object, or have unknown ones.
     """
-    fields = {field.name: own.value_of(value, field) for field in own.fields if field.is_stored and not field.is_custom}
+    fields = stored_values(value)
     mark = marks_of(own.of)[0]
     namesake = sole_shape_marked(records, mark)
     target = namesake or _shape_meant(records, fields)

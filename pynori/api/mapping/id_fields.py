@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -30,6 +32,12 @@ def find_id_field(shape: Shape) -> FieldShape | None:
                 f"'{name}'. Give the field another name, or change the ids with step.move() in a migration."
             )
     return field
+
+
+def given_key(field: FieldShape, values: Mapping[str, Any]) -> Any:
+    """Return the first key that some values have under a name of the id field, or None."""
+    keys = (values.get(name) for name in field.read_names or (field.name, *field.other_names))
+    return next((key for key in keys if key is not None and key is not msgspec.UNSET and key != ""), None)
 
 
 def is_numbered(field: FieldShape) -> bool:
