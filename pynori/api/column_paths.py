@@ -36,7 +36,7 @@ def current_names(classes: Iterable[Shape], names: Sequence[str], model: Shape |
 def _field_named(classes: Iterable[Shape], name: str) -> FieldShape | None:
     family = [shape for base in classes for shape in base.family()]
     fields = [shape.by_name[name] for shape in family if name in shape.by_name]
-    fields += [field for shape in family for field in shape.renamed if name in field.other_names]
+    fields += [field for shape in family for field in shape.with_several_names if name in shape.own_names(field)]
     fields += [shape.by_attribute[name] for shape in family if name in shape.by_attribute]
     return fields[0] if fields else None
 

@@ -93,9 +93,10 @@ def _is_materialized(table: Any) -> bool:
 
 
 def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
-    """Return all names of each renamed field, by any of them."""
-    fields = (field for base in documents.model.shapes for shape in base.family() for field in shape.renamed)
-    return {name: field.read_names for field in fields if field.has_history for name in field.read_names}
+    """Return the names of each renamed field that no other field reads, by any of them."""
+    family = (shape for base in documents.model.shapes for shape in base.family())
+    groups = (shape.own_names(field) for shape in family for field in shape.with_several_names if field.has_history)
+    return {name: names for names in groups for name in names}
 
 
 def _refuse_two_values(rows: Iterator[Row], classes: Sequence[shapes.Shape], id_column: str | None) -> Iterator[Row]:

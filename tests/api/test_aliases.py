@@ -211,3 +211,23 @@ def test_no_id_is_generated_for_a_key_under_another_name_of_the_id_field(db, put
             put(db, rows, {name: key if kind is ByChoice else str(key), "rank": key})
             assert rows[key].rank == key
         assert rows.where().count() == 2
+
+
+def test_a_table_does_not_choose_between_two_columns_of_a_field_that_shares_an_alias(db):
+    class User(BaseModel):
+        login: str
+        name: str = Field(validation_alias=AliasChoices("name", "full_name", "login"))
+
+    def write(**cells):
+        users.put_many(pd.DataFrame([{"id": "users/1", **cells}]), id="id", columns=list(cells))
+
+    users = db.collection(User)
+    users.put(User(login="ada"), id=1)
+    with pytest.raises(InvalidArgument, match="different values"):
+        write(name="Ada", full_name="Ada Byron")
+    assert db.get("users/1") == {"login": "ada", "name": "ada"}
+    write(full_name="Ada Byron", login="byron")
+    assert db.get("users/1") == {"login": "byron", "name": "Ada Byron"}
+    with pytest.warns(RuntimeWarning, match="another name"):
+        write(name=None, full_name="Ada")
+    assert users[1].name == "Ada"

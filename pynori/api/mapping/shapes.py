@@ -103,6 +103,10 @@ class Shape:
             if shape := shape_of(bind_subclass(subclass, self.kind)):
                 yield from shape.family()
 
+    def own_names(self, field: FieldShape) -> tuple[str, ...]:
+        """Return the current name of a field, and those of its other names that no other field reads."""
+        return tuple(name for name in field.read_names if name == field.name or name not in self.shared_names)
+
     def factory_of(self, field: FieldShape) -> Any:
         """Return the function that makes a field's default for each object, or None if the default is constant or
         missing.
