@@ -231,3 +231,24 @@ def test_a_table_does_not_choose_between_two_columns_of_a_field_that_shares_an_a
     with pytest.warns(RuntimeWarning, match="another name"):
         write(name=None, full_name="Ada")
     assert users[1].name == "Ada"
+
+
+class Open(BaseModel, extra="allow", populate_by_name=True):
+    hit_count: int = Field(0, alias="hitCount")
+
+
+def test_a_model_with_extras_does_not_refuse_to_change_a_field_that_is_stored_twice(db):
+    twice = {"hitCount": 1, "hit_count": 1, "note": "kept"}
+    changed = {"hitCount": 2, "note": "kept"}
+    db.collection("Pages").put(twice, id=1)
+    pages = db.collection(Open, "Pages")
+    page = pages[1]
+    page.hit_count = 2
+    pages.put(page, id=2)
+    pages.update(1, lambda page: setattr(page, "hit_count", 2))
+    assert db.get("pages/1") == db.get("pages/2") == changed
+    assert pages[pages.put(Open.model_validate(twice))].hit_count == 1
+
+    db.collection("Books").put({"page": twice}, id=1)
+    db.collection(pydantic.create_model("Book", page=(Open, ...))).update(1, {"page.hit_count": 2})
+    assert db.get("books/1") == {"page": changed}

@@ -206,8 +206,11 @@ def report_missed_name(kind: Any, message: str) -> None:
 
 
 def _is_converted_for_reads(shape: Shape) -> bool:
-    """Return whether the library of a class needs the current form. Only a pydantic model reads its own aliases."""
-    if shape.library != "pydantic":
+    """Return whether the library of a class needs the current form. Only a pydantic model reads its own aliases.
+
+    One that allows extra fields would keep a second name as such a field, whose value would conflict with a change.
+    """
+    if shape.library != "pydantic" or shape.of.model_config.get("extra") == "allow":
         return bool(shape.renamed)
     return any(field.former_names for field in shape.fields)
 

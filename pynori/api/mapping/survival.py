@@ -112,6 +112,8 @@ def _loss_in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped
             read_values = getattr(read, table, None) or {}
             # A private attribute that is no data, such as a lock or a connection, is not meant to be stored.
             names = [name for name, value in given_values.items() if "extra" in table or isinstance(value, _PLAIN)]
+            # An extra field under another name of a field is read as that field, and is refused if it differs.
+            names = [name for name in names if not any(name in field.other_names for field in shape.renamed)]
             parts += [(name, given_values[name], read_values.get(name), Any) for name in names]
     return _first_loss(
         (f".{name}", loss_of(given_part, read_part, kind, converts)) for name, given_part, read_part, kind in parts
