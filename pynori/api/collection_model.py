@@ -193,7 +193,7 @@ class CollectionModel[T](ClassModel[T], Locked):
             self.prepare()
         return super()._read_members(stored)
 
-    def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
+    def _build_object(self, members: Members, id: str, what: str = "the value", is_stored: bool = False) -> T:
         is_unmarked = bool(id) and (len(self.shapes) > 1 or not self.owns_unmarked) and self._lacks_mark(members)
         if is_unmarked:
             unmarked = self._class_of_unmarked(id)
@@ -204,7 +204,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         elif id and CLASS in members and len(self.shapes) == 1:
             self._refuse_other_class(members, id)
         try:
-            return super()._build_object(members, id, what)
+            return super()._build_object(members, id, what, is_stored)
         except DocumentDoesNotFit as error:
             if is_unmarked:
                 error.add_note(f"The document has no mark. You can declare {self._advice}")

@@ -45,6 +45,7 @@ from pynori.api.mapping.aliases import check_aliases, drop_other_names
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.defaults import set_defaults
+from pynori.api.mapping.former_names import TwoValues
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.identities import Baseline, holds_objects
@@ -150,10 +151,13 @@ class ClassModel(Model[T]):
         try:
             self._form.check(text)
         except ValueError as error:
-            what = f"document '{id}'" if id else "the value"
-            refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
-            vars(refusal)["document_id"] = id
-            raise refusal from error
+            raise self._misfit(error, id, f"document '{id}'" if id else "the value", is_stored=bool(id)) from error
+
+    def _misfit(self, error: Exception, id: str, what: str, is_stored: bool) -> DocumentDoesNotFit:
+        reason = error.message_for_stored if is_stored and isinstance(error, TwoValues) else error
+        refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {reason}")
+        vars(refusal)["document_id"] = id
+        return refusal
 
     def _read_members(self, stored: Stored) -> T:
         """The general path of `read`, which also gives the id field its value."""
@@ -161,17 +165,17 @@ class ClassModel(Model[T]):
         members.pop(METADATA, None)
         what = f"document '{stored.id}'" if stored.id else "a result"
         if self._id is None or not stored.id:
-            return self._build_object(members, stored.id, what)
+            return self._build_object(members, stored.id, what, is_stored=True)
         text = members.get(self._id.name)
         if self._id_is_text:
             members[self._id.name] = key = self.read_id(_decoded(text), stored.id, id_prefix(stored.collection))
-            loaded = self._build_object(members, stored.id, what)
+            loaded = self._build_object(members, stored.id, what, is_stored=True)
             if key == stored.id:
                 id_fields.warn_if_hidden(self._id, text, stored)
             return loaded
         if self.key_type is not None and _decoded(text) is None:
             self.note_id(None, members, stored.id, id_prefix(stored.collection))
-        loaded = self._build_object(members, stored.id, what)
+        loaded = self._build_object(members, stored.id, what, is_stored=True)
         if self.numbers_ids:
             id_fields.require_number(self._id, loaded, stored)
         id_fields.check_fixed_key(self._id, loaded, stored)
@@ -302,11 +306,12 @@ class ClassModel(Model[T]):
             return []
         return list(filter(None, (relatives.tag_of(shape) for base in self.shapes for shape in base.family())))
 
-    def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
+    def _build_object(self, members: Members, id: str, what: str = "the value", is_stored: bool = False) -> T:
         """Build an object from properties, with `id` in its id field unless that is "" or the field has a part of it.
 
         Raises DocumentDoesNotFit, whose message begins with `what`. Whatever is written is first built here, so no
-        write chooses between different values under two names of a field.
+        write chooses between different values under two names of a field. `is_stored` says that the properties are
+        those of a stored document, so that the error advises how to repair that.
         """
         if id and self._id is not None and self._id_is_text:
             key = _decoded(members.get(self._id.name))
@@ -317,9 +322,7 @@ class ClassModel(Model[T]):
             if shapes.has_renamed_fields:  # Only the load has looked at the subclasses that the document names.
                 self._form.check(self._without_id_aliases(members) or text)
         except codec.MISFITS as error:
-            refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
-            vars(refusal)["document_id"] = id
-            raise refusal from error
+            raise self._misfit(error, id, what, is_stored) from error
         return loaded
 
     def _without_id_aliases(self, members: Members) -> bytes | None:

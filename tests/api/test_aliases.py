@@ -252,3 +252,22 @@ def test_a_model_with_extras_does_not_refuse_to_change_a_field_that_is_stored_tw
     db.collection("Books").put({"page": twice}, id=1)
     db.collection(pydantic.create_model("Book", page=(Open, ...))).update(1, {"page.hit_count": 2})
     assert db.get("books/1") == {"page": changed}
+
+
+def test_the_error_for_two_given_values_does_not_advise_a_migration(db):
+    both = {"visits": 1, "hits": 2}
+    book = make_dataclass("Book", [("pages", list[Counted]), ("title", str, "")])
+    db.collection("Books").put({"pages": [both]}, id=2)
+    books = db.collection(book)
+    books.put(book([]), id=1)
+    for write in (
+        lambda: books.put({"pages": [both]}),
+        lambda: books.put(book([both])),
+        lambda: books.update(1, pages=[both]),
+        lambda: books.update(1, lambda stored: stored.pages.append(both)),
+    ):
+        with pytest.raises(DocumentDoesNotFit, match=r"Give only one of them\.$"):
+            write()
+    for call in lambda: books.get(2), lambda: books.update(2, title="a"), lambda: books.update(2, lambda stored: None):
+        with pytest.raises(DocumentDoesNotFit, match=r"Rename\('visits', 'hits'"):
+            call()

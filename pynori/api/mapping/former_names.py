@@ -40,6 +40,19 @@ _PLAIN_NAME = re.compile(r"[\w .:$@-]+", re.ASCII)
 _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
+class TwoValues(ValueError):
+    """A field has different values under two names. The message is for a value that the program has given."""
+
+    def __init__(self, title: str, source: str, hidden_name: str) -> None:
+        conflict = f"{title} has different values in '{source}' and in its other name '{hidden_name}'"
+        super().__init__(f"{conflict}. Give only one of them.")
+        self.message_for_stored = (
+            f"{conflict}. To choose one, assign the top-level field in an update, or migrate with "
+            f"Rename({hidden_name!r}, {source!r}, keep='old') or keep='new', with the whole paths if the field is "
+            "nested. To keep both, give the class a field for each."
+        )
+
+
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
 
@@ -78,7 +91,7 @@ class CurrentForm:
         return text if current is stored else bytes(current)
 
     def check(self, text: bytes) -> None:
-        """Raise ValueError if one name of a field hides a different value under another."""
+        """Raise TwoValues if one name of a field hides a different value under another."""
         has_both_names = any(sum(sign in text for sign in signs) > 1 for signs in self._sign_groups)
         if has_both_names or _MARK_SIGN in text:
             strict = copy(self)
@@ -240,12 +253,7 @@ def _refuse_hidden_value(shape: Shape, field: FieldShape, stored: Members) -> No
     for name in field.read_names:
         value = stored.get(name, _NULL)
         if name not in shape.shared_names and value != _NULL and _differ(value, stored[source]):
-            raise ValueError(
-                f"{shape.of.__name__}.{field.attribute} has different values in '{source}' and in its other name "
-                f"'{name}'. To choose one, assign the top-level field in an update, or migrate with "
-                f"Rename({name!r}, {source!r}, keep='old') or keep='new', with the whole paths if the field is nested. "
-                "To keep both, give the class a field for each."
-            )
+            raise TwoValues(f"{shape.of.__name__}.{field.attribute}", source, name)
 
 
 def _has_formerly(kind: Any) -> bool:
