@@ -271,3 +271,14 @@ def test_the_error_for_two_given_values_does_not_advise_a_migration(db):
     for call in lambda: books.get(2), lambda: books.update(2, title="a"), lambda: books.update(2, lambda stored: None):
         with pytest.raises(DocumentDoesNotFit, match=r"Rename\('visits', 'hits'"):
             call()
+
+
+def test_a_class_does_not_read_past_a_hidden_value_within_a_later_subclass(db):
+    shelf = make_dataclass("Shelf", [])
+    plain = make_dataclass("PlainShelf", [], bases=(shelf,))
+    shelves = db.collection(shelf, "Shelves")
+    assert shelves[shelves.put(plain())] == plain()
+    counting = make_dataclass("CountingShelf", [("page", Counted)], bases=(shelf,))
+    db.collection("Shelves").put({"@class": counting.__name__, "page": {"visits": 1, "hits": 2}}, id="shelves/x")
+    with pytest.raises(DocumentDoesNotFit, match="different values"):
+        shelves.get("shelves/x")

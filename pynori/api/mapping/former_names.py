@@ -81,6 +81,7 @@ class CurrentForm:
         self._signs = list(map(_sign_of, names))
         self._sign_groups = [list(map(_sign_of, (field.name, *field.other_names))) for field in renamed]
         self._refuses_hidden = False
+        self._family_finding: tuple[object, bool] = (None, True)  # `shapes.generation`, and `_may_be_renamed` for it
         self._signs.append(_MARK_SIGN)  # A subclass may have former names of its own.
 
     def of_text(self, text: bytes) -> bytes:
@@ -93,11 +94,20 @@ class CurrentForm:
     def check(self, text: bytes) -> None:
         """Raise TwoValues if one name of a field hides a different value under another."""
         has_both_names = any(sum(sign in text for sign in signs) > 1 for signs in self._sign_groups)
-        if has_both_names or _MARK_SIGN in text:
+        if has_both_names or (_MARK_SIGN in text and self._may_be_renamed()):
             strict = copy(self)
             strict._refuses_hidden = True
             strict._reader = "pydantic"
             strict.of_text(text)
+
+    def _may_be_renamed(self) -> bool:
+        """Return whether a value may have a field with several names, also in a subclass that is defined by now."""
+        generation, result = self._family_finding
+        if generation is not shapes.generation:
+            generation = shapes.generation
+            result = _reaches_several_names(self._kind)
+            self._family_finding = generation, result
+        return result
 
     def of_members(self, members: Members) -> Members:
         text = to_json(members)
@@ -129,7 +139,8 @@ class CurrentForm:
         return result
 
     def _may_differ(self, text: bytes) -> bool:
-        return max(map(text.find, self._signs)) >= 0
+        # The signs lack the names of the classes that only a subclass holds, and a check must not miss those.
+        return (self._refuses_hidden and b"{" in text) or max(map(text.find, self._signs)) >= 0
 
     def _convert_value(self, kind: Any, text: msgspec.Raw, model: Shape | None) -> msgspec.Raw:
         if not (is_object(text) or is_list(text)) or not self._may_differ(bytes(text)):
@@ -216,6 +227,22 @@ def report_missed_name(kind: Any, message: str) -> None:
     if any(field.former_names for shape in family for field in shape.fields):
         raise InvalidQuery(message)
     warn_caller(message)
+
+
+def _reaches_several_names(kind: Any) -> bool:
+    """Return whether a field has several names in the classes within an annotation, or within their subclasses."""
+    visited: set[Shape] = set()
+    pending = [kind]
+    try:
+        while pending:
+            family = {shape for base in shapes_within(pending.pop()) for shape in base.family()} - visited
+            if any(shape.with_several_names or has_nested_aliases(shape) for shape in family):
+                return True
+            visited |= family
+            pending += [shape.kind for shape in family]
+    except Exception:  # A subclass that no document uses may be invalid in any way.
+        return True
+    return False
 
 
 def _is_converted_for_reads(shape: Shape) -> bool:

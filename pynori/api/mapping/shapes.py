@@ -37,7 +37,8 @@ from pynori.runtime.system.imports import loaded
 from pynori.runtime.time.builtin import Builtin, unfrozen
 
 CLASSES_CACHED = 1_024
-has_renamed_fields = False  # of any class so far. It is only ever set, and reads look for hidden values from then on.
+has_renamed_fields = False  # of any class so far. It is only ever set, and until then no value can be hidden.
+generation = object()  # It is replaced for each new shape, so that a finding about subclasses can be cached until then.
 SEQUENCES = (list, set, frozenset, tuple, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.Collection)
 Library = Literal["dataclass", "attrs", "msgspec", "pydantic", "typed dict"]
 _WRAPPERS = (typing.Annotated, typing.Required, typing.NotRequired, typing.Final)
@@ -90,8 +91,9 @@ class Shape:
         self.with_several_names = [field for field in fields if field.read_names[1:]]
         # The fields whose value can move to their current name, because no other field reads its property.
         self.renamed = [field for field in self.with_several_names if self.shared_names.isdisjoint(field.other_names)]
+        global generation, has_renamed_fields
+        generation = object()
         if self.with_several_names:
-            global has_renamed_fields
             has_renamed_fields = True
 
     def family(self) -> Iterator[Shape]:
