@@ -282,3 +282,16 @@ def test_a_class_does_not_read_past_a_hidden_value_within_a_later_subclass(db):
     db.collection("Shelves").put({"@class": counting.__name__, "page": {"visits": 1, "hits": 2}}, id="shelves/x")
     with pytest.raises(DocumentDoesNotFit, match="different values"):
         shelves.get("shelves/x")
+
+
+def test_a_class_that_defers_its_schema_does_not_read_an_alias_as_the_default(db):
+    config = ConfigDict(alias_generator=to_camel, defer_build=True)
+
+    @pydantic.dataclasses.dataclass(config=config)
+    class Deferred:
+        hit_count: int = 0
+
+    db.collection("Pages").put({"hitCount": 7}, id=1)
+    assert db.collection(Deferred, "Pages")[1].hit_count == 7
+    books = db.collection(pydantic.create_model("Book", part=(Stats, ...), __config__=config))
+    assert books[books.put({"part": {"hit_count": 7}})].part == Stats(7)

@@ -7,6 +7,8 @@ all of these in the *core schema* of the outermost class, which consists of nest
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import is_dataclass
 from typing import Any, NamedTuple
 
 
@@ -20,6 +22,9 @@ class Aliases(NamedTuple):
 def aliases_within(owner: Any) -> dict[type, dict[str, Aliases]]:
     """Return the aliases in a pydantic model or dataclass, by class and attribute. Nested models are left out."""
     schema = vars(owner).get("__pydantic_core_schema__")
+    if schema is not None and is_dataclass(owner):
+        with suppress(TypeError, RuntimeError):  # A placeholder builds the schema when it is read, or raises.
+            schema = dict(schema)
     if not isinstance(schema, dict):  # The class has nothing to do with pydantic, or is not fully defined.
         return {}
     aliases: dict[type, dict[str, Aliases]] = {}
