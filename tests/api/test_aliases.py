@@ -7,10 +7,10 @@ from typing import Annotated, TypedDict
 import pandas as pd
 import pydantic
 import pytest
-from pydantic import AliasChoices, BaseModel, ConfigDict, Field
+from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
-from pynori import Formerly
+from pynori import Formerly, Vector
 from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument
 
 
@@ -295,3 +295,31 @@ def test_a_class_that_defers_its_schema_does_not_read_an_alias_as_the_default(db
     assert db.collection(Deferred, "Pages")[1].hit_count == 7
     books = db.collection(pydantic.create_model("Book", part=(Stats, ...), __config__=config))
     assert books[books.put({"part": {"hit_count": 7}})].part == Stats(7)
+
+
+@pytest.mark.parametrize("column", ["part.hit_count", "part.hitCount"])
+def test_a_column_does_not_miss_a_nested_object_that_is_stored_under_its_attributes(db, column):
+    embedded = make_dataclass("Embedded", [("hit_count", int), ("vector", Vector[2])])
+    pages = db.collection(camel_model(embedded))
+    pages.put({"part": embedded(1, [1, 2])}, id=1)
+    write_column(pages, column)
+    assert pages[1].part.hit_count == 5
+
+
+def test_an_update_does_not_reset_a_nested_field_with_an_alias_path(db):
+    @pydantic.dataclasses.dataclass
+    class OnlyPath:
+        hit_count: int = Field(0, validation_alias=AliasPath("stats", "hits"))
+
+    @pydantic.dataclasses.dataclass
+    class AlsoPath:
+        hit_count: int = Field(
+            0, serialization_alias="hitCount", validation_alias=AliasChoices("hitCount", AliasPath("stats", "hits"))
+        )
+
+    db.collection("Pages").put({"part": {"stats": {"hits": 3}}}, id=1)
+    pages = db.collection(camel_model(OnlyPath))
+    with pytest.raises(InvalidArgument, match="would be lost"):
+        pages.update(1, part=OnlyPath(stats={"hits": 4}))
+    assert pages[1].part.hit_count == 3
+    assert db.collection(camel_model(AlsoPath)).update(1, part=AlsoPath(hitCount=4)).part.hit_count == 4

@@ -31,9 +31,8 @@ def aliases_within(owner: Any) -> dict[type, dict[str, Aliases]]:
     for node in _nodes_of(schema, owner):
         if node.get("type") not in ("dataclass", "typed-dict") or not isinstance(node.get("cls"), type):
             continue
-        reads_aliases = node.get("config", {}).get("validate_by_alias", True)
         aliases[node["cls"]] = {
-            attribute: _aliases_of(attribute, field, reads_aliases)
+            attribute: _aliases_of(attribute, field, node.get("config", {}))
             for attribute, field in _fields_of(node).items()
             if field.get("validation_alias") or field.get("serialization_alias")
         }
@@ -66,10 +65,12 @@ def _fields_of(node: dict[str, Any]) -> dict[str, Any]:
     return {field["name"]: field for field in node.get("fields", ())}
 
 
-def _aliases_of(attribute: str, field: dict[str, Any], reads_aliases: bool) -> Aliases:
-    alias = field.get("validation_alias") if reads_aliases else None
+def _aliases_of(attribute: str, field: dict[str, Any], config: dict[str, Any]) -> Aliases:
+    alias = field.get("validation_alias") if config.get("validate_by_alias", True) else None
     if not isinstance(alias, list):
         alias = [alias or attribute]
     paths = alias if isinstance(alias[0], list) else [alias]
     choices = [path[0] if len(path) == 1 else path for path in paths]
+    if config.get("validate_by_name"):
+        choices.append(attribute)
     return Aliases(field.get("serialization_alias") or attribute, choices)

@@ -13,7 +13,8 @@ from typing import Literal
 
 from pynori.api.mapping.core_schemas import Aliases, aliases_within
 from pynori.api.mapping.naming_rules import with_derived_names
-from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, with_names
+from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, shape_of, with_names
+from pynori.errors import InvalidArgument
 
 # Whom the names are for. In "documents", an alias and an attribute stay as they are.
 Reader = Literal["documents", "pydantic", "codec"]
@@ -40,17 +41,35 @@ def shape_in_model(shape: Shape, model: Shape, reader: Reader) -> Shape:
 
     def respell(field: FieldShape) -> FieldShape:
         own_names = names.get(field.attribute, [])
-        # Only pydantic can tell what an alias path reads, or a name that several fields have.
-        if reader == "documents" or not own_names or any(uses[name] > 1 for name in own_names):
+        if reader == "documents" or not own_names:
             return with_names(field, [field.attribute], field.former_names)
         written, choices = aliases[field.attribute]
+        if any(isinstance(choice, list) or uses[choice] > 1 for choice in choices):
+            # Only pydantic can rank alias paths and shared names, so only the two names that are written may move.
+            own_names = [written, field.attribute]
+            if written not in choices or any(uses[name] > 1 for name in own_names):
+                return with_names(field, [field.attribute], field.former_names)
         name = field.attribute if reader == "codec" else written if written in choices else own_names[0]
         return with_names(field._replace(name=name), own_names, with_derived_names(model.of, field.former_names))
 
     return Shape(shape.kind, shape.library, list(map(respell, shape.fields)), shape.is_passive)
 
 
+def check_nested_aliases(model: Shape) -> None:
+    """Raise InvalidArgument if a model writes the field of a nested class under a name that cannot be read."""
+    for owner, aliases in _aliases_in(model).items():
+        shape = shape_of(owner)
+        for attribute, (written, choices) in aliases.items():
+            if shape is None or attribute not in shape.by_attribute or written in choices:
+                continue
+            if shape_in_model(shape, model, "pydantic").by_attribute[attribute].name not in choices:
+                raise InvalidArgument(
+                    f"{owner.__name__}.{attribute} is written as '{written}' but read as {choices!r}, so its value "
+                    f"would be lost. Add '{written}' to its validation_alias with AliasChoices."
+                )
+
+
 def _names_of(attribute: str, aliases: Aliases) -> list[str]:
-    """Return all names of a field, the one that counts first. The result is empty if it has an alias path."""
+    """Return all names of a field, the one that counts first."""
     names = [choice for choice in aliases.choices if isinstance(choice, str)]
-    return list(dict.fromkeys([*names, aliases.written, attribute])) if names == aliases.choices else []
+    return list(dict.fromkeys([*names, aliases.written, attribute]))
