@@ -319,7 +319,7 @@ class AsyncWatch(AsyncIterator[Change[T]]):
 
     async def __anext__(self) -> Change[T]:
         watch = await self._watch()
-        deadline_ms = watch.deadline_ms()
+        deadline_ms = watch.begin_call()
         # A change is taken on the event loop, so a cancellation loses none.
         while (change := watch.take()) is None:
             if not await self._calls(watch.ask, deadline_ms):

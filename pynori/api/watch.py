@@ -5,6 +5,10 @@ the backend for the changes after that position, and each request waits a while 
 interruption, and a program can store the position and resume later. An embedded database keeps the deletions that an
 open watch has yet to read.
 
+A change waits in the watch until the program asks for it, and its document may expire meanwhile. So a put whose
+`@expires` may have passed is *due*, and is delivered only if a read in the same call still finds the document with that
+time. Otherwise the document has a later change, or has expired in a read-only folder.
+
 The work is split into `ask`, which blocks, and `take`, which does not, so that the asyncio form can run only `ask` in a
 thread.
 """
@@ -14,21 +18,25 @@ from __future__ import annotations
 import math
 import threading
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Buffer, Iterator
+from datetime import UTC, timedelta
 from functools import cached_property
 from typing import Literal, TypeVar
 
 from pynori import limits
 from pynori.api.closing import Closing
 from pynori.api.connected import Connected
+from pynori.api.document import own_metadata
 from pynori.api.models import Model
 from pynori.api.results import received
-from pynori.documents.wire import ChangedDocument
-from pynori.errors import DatabaseClosed, DocumentLocked, NodesNotReachable
+from pynori.documents.wire import ChangedDocument, ChangePage
+from pynori.errors import DatabaseClosed, DocumentConflict, DocumentLocked, NodesNotReachable
 from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.timestamps import parse_timestamp
 
 T = TypeVar("T")
-_now_ms = SystemClock().monotonic_ms
+_CLOCK = SystemClock()
+_now_ms = _CLOCK.monotonic_ms
 
 
 class Change[T]:
@@ -77,7 +85,10 @@ class Watch(Closing, Iterator[Change[T]]):
         self._quiet_ms = math.inf if timeout is None else timeout * 1_000
         self._closed = threading.Event()
         self._asking = threading.Lock()
-        page = database.backend.changes_after(since, collection, 0)
+        self._clock_lead = timedelta(0)  # The database's clock is at most so far ahead of the program's.
+        # A due change that the present call has checked, and whether it is still to be delivered.
+        self._verdict: tuple[ChangedDocument, bool] | None = None
+        page = self._read_page(since, 0)
         self._hold = database.backend.hold_deletions(page.position)
         self._waiting = deque(page.changes)
         self._asked_position = page.position  # The position after the changes in `_waiting`.
@@ -92,36 +103,76 @@ class Watch(Closing, Iterator[Change[T]]):
         self._hold = None
 
     def __next__(self) -> Change[T]:
-        deadline_ms = self.deadline_ms()
+        deadline_ms = self.begin_call()
         while (change := self.take()) is None:
             if not self.ask(deadline_ms):
                 raise StopIteration
         return change
 
-    def deadline_ms(self) -> float:
-        """Return the time at which a wait for the next change ends, if it begins now."""
+    def begin_call(self) -> float:
+        """Begin to wait for the next change, and return the time at which that wait ends."""
+        self._verdict = None
         return _now_ms() + self._quiet_ms
 
     def take(self) -> Change[T] | None:
-        """Return the next change that has already been received, or None. This never blocks."""
-        if not self._waiting or self._closed.is_set():
+        """Return the next change that has already been received, or None if `ask` has work. This never blocks."""
+        while self._waiting and not self._closed.is_set():
+            changed = self._waiting[0]
+            checked, is_current = self._verdict or (None, False)
+            if checked is not changed and self._is_due(changed):
+                return None
+            self._waiting.popleft()
+            self.position = changed.position
+            if checked is not changed or is_current:
+                return Change(changed, self._model)
+        return None
+
+    def _first_waiting(self) -> ChangedDocument | None:
+        try:
+            return self._waiting[0]
+        except IndexError:  # A test of the length would race with `take` if this call has been cancelled.
             return None
-        changed = self._waiting.popleft()
-        self.position = changed.position
-        return Change(changed, self._model)
+
+    def _is_due(self, changed: ChangedDocument) -> bool:
+        """Return whether the document of a change may have expired. The database judges a time in an unusual form."""
+        if (expires := _expiry_of(changed.document)) is None:
+            return False
+        try:
+            time = parse_timestamp(str(expires))
+        except ValueError:
+            return True
+        return time.replace(tzinfo=time.tzinfo or UTC) <= _CLOCK.now() + self._clock_lead
+
+    def _is_current(self, changed: ChangedDocument) -> bool:
+        """Return whether the document of a change is still stored with the same expiry time."""
+        try:
+            stored = self._database.backend.read_latest(changed.id)
+        except DocumentConflict:
+            return False
+        return stored is not None and _expiry_of(stored.json) == _expiry_of(changed.document)
+
+    def _read_page(self, position: str | None, wait_ms: int) -> ChangePage:
+        sent_at = _CLOCK.now()
+        page = self._database.backend.changes_after(position, self._collection, wait_ms)
+        if page.time is not None:
+            self._clock_lead = page.time - sent_at
+        return page
 
     def ask(self, deadline_ms: float) -> bool:
-        """Ask the backend for more changes, waiting a short while if there are none. Return False if the watch has
-        ended.
+        """Check a due change, or ask for more changes and wait a short while if there are none.
 
-        If no node can be reached, NodesNotReachable is raised only once the deadline has passed.
+        Return False if the watch has ended. If no node can be reached, NodesNotReachable is raised only once the
+        deadline has passed.
         """
         with self._asking:
-            if self._closed.is_set() or self._waiting:
-                return not self._closed.is_set()
+            if self._closed.is_set():
+                return False
             wait_ms = int(max(0, min(limits.WATCH_WAIT_MS, deadline_ms - _now_ms())))
             try:
-                page = self._database.backend.changes_after(self._asked_position, self._collection, wait_ms)
+                if (changed := self._first_waiting()) is not None:
+                    self._verdict = changed, not self._is_due(changed) or self._is_current(changed)
+                    return True
+                page = self._read_page(self._asked_position, wait_ms)
                 self._hold = self._database.backend.hold_deletions(page.position, self._hold)
             except DatabaseClosed:
                 return False
@@ -136,3 +187,9 @@ class Watch(Closing, Iterator[Change[T]]):
                 self.position = page.position
             self._waiting.extend(page.changes)
             return bool(page.changes or page.has_more or wait_ms)
+
+
+def _expiry_of(text: Buffer) -> object:
+    """Return the `@expires` of a document, or None."""
+    json = bytes(text)
+    return own_metadata(json).get("@expires") if b'"@expires"' in json else None

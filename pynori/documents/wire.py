@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -76,6 +77,7 @@ class ChangePage(msgspec.Struct, rename="pascal", omit_defaults=True):
     has_more: bool
     first_etag: int  # the page begins after this etag of this instance
     expires_in_ms: int | None = None  # of a server: from the request until the next document expires, if any will
+    time: datetime | None = None  # of a server: its clock when it answered
 
 
 def counts_of(vector: str) -> Counts:

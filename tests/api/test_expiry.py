@@ -7,6 +7,7 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -14,6 +15,7 @@ from pynori_core.tools import check
 from pynori_core.values import due_documents
 
 import pynori
+from pynori.api import watch
 from pynori.client.http import HttpClient
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.dumps import importing
@@ -403,3 +405,35 @@ def test_the_schedule_has_exactly_the_times_of_the_documents(tmp_path: Path) -> 
         with db.backend.snapshot() as snapshot:
             ids = [head.id for by_ttl in (True, False) for _, head in due_documents(snapshot, by_ttl, b"", 2**63, 99)]
     assert ids == sorted(years, key=years.get) and check(tmp_path) == []
+
+
+def test_a_slow_consumer_of_a_watch_gets_the_deletion_instead_of_the_expired_document(clock) -> None:
+    async def consume() -> list[tuple[str, str]]:
+        async with pynori.aopen("mem://") as db:
+            tokens = db.collection("Tokens")
+            async with tokens.watch(timeout=0) as changes:
+                await tokens.put({}, id=1)
+                await tokens.put({}, id=2, ttl=60)
+                assert (await anext(changes)).id == "tokens/1"
+                clock.tick(61)
+                return [(change.kind, change.id) async for change in changes]
+
+    assert asyncio.run(consume()) == [("delete", "tokens/2")]
+
+
+def test_a_watch_of_a_reader_delivers_no_expired_document(tmp_path: Path, clock) -> None:
+    with pynori.open(tmp_path) as db:
+        db.collection("Tokens").put({}, id=1, ttl=60)
+        db.collection("Tokens").put({}, id=2, ttl=120)
+    clock.tick(61)
+    with pynori.open(tmp_path, read_only=True) as db:
+        assert [change.id for change in db.watch(since="", timeout=0)] == ["tokens/2"]
+
+
+def test_a_watch_whose_clock_is_slow_delivers_no_expired_document(url, monkeypatch) -> None:
+    monkeypatch.setattr(watch, "_CLOCK", SimpleNamespace(now=lambda: datetime.now(UTC) - timedelta(hours=1)))
+    with pynori.open(url) as db:
+        id = db.collection("Tokens").put({}, ttl=0.5)
+        changes = db.watch(since="", timeout=0)
+        wait_until(lambda: db.get(id) is None)
+        assert "put" not in [change.kind for change in changes]

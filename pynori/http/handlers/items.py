@@ -64,6 +64,7 @@ async def changes(request: Request) -> Response:
         if database.last_etag != etag:
             page = await read(page.position)
     page.expires_in_ms = expires_in_ms
+    page.time = request.server.clock.now()
     return json_response(page)
 
 

@@ -65,6 +65,7 @@ async def page(orchestrator: Orchestrator) -> Response:
         joined = _join(parts, await _wait_for_changes(orchestrator, parts, wait_ms))
     times_ms = [first.expires_in_ms for first in first_pages if first.expires_in_ms is not None]
     joined.expires_in_ms = min(times_ms, default=None)
+    joined.time = max([request.server.clock.now(), *(first.time for first in first_pages if first.time is not None)])
     return json_response(joined)
 
 

@@ -229,3 +229,15 @@ def test_an_early_expiry_frees_the_atomic_guard(server, url):
         assert CALLS["claim"](db, leases) is None
         client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
         assert leases[LEASE] == {}
+
+
+@pytest.mark.parametrize("connect", PLACES, indirect=True)
+def test_a_watch_delivers_no_document_that_has_expired_while_it_waited(db):
+    leases = db.collection("Leases")
+    leases.put({}, id="kept", ttl=3_600)
+    leases.put({"@metadata": {"@expires": "2001-01-01T00:00:00Z"}}, id="without ttl")
+    leases.put({}, id=1, ttl=0.5)
+    with leases.watch(since="", timeout=0) as changes:
+        wait_until(lambda: 1 not in leases)
+        seen = {(change.kind, change.id) for change in changes}
+    assert seen - {("delete", LEASE)} == {("put", "leases/kept"), ("put", "leases/without ttl")}
