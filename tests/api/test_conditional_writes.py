@@ -333,7 +333,8 @@ def test_names_of_rql_keep_their_meaning_in_dicts(db: pynori.Database) -> None:
         (P["owner.name"] == "ada", "13"),
         (P["owner.name"] == None, "4"),  # noqa: E711
         (P["owner.name"] > "b", "2"),
-        (P["lines[].sku"] == "tea", ""),
+        (P["lines[].sku"] == "tea", "134"),
+        (P["lines[0].sku"] == "tea", "14"),
         (P["lines.sku"] == "tea", "134"),
         (P.lines.Count == 1, "134"),
         (P.lines.Length == 0, "2"),
@@ -449,3 +450,15 @@ def test_a_computed_value_is_not_taken_for_a_plain_one(memory: pynori.Database) 
         with pytest.raises(errors.InvalidArgument):
             scores.where().update(n=rest, done=condition)
     assert scores[id] == {"n": 7}
+
+
+def test_a_negated_path_with_brackets_does_not_delete_every_document(db: pynori.Database) -> None:
+    carts = db.collection("Carts")
+    sku = carts.fields["lines[].sku"]
+    carts.put({"lines": [{"sku": "rice"}, {"sku": "tea"}]}, id=1)
+    carts.put({"lines[].sku": "tea", "lines": [{"sku": "rice"}]}, id=2)
+    carts.put({"lines[]": {"sku": "tea"}}, id=3)
+    carts.put({"lines": [{"sku": "rice"}]}, id=4)
+    assert [carts.where(sku == "tea").count() for _ in range(5)] == [3] * 5
+    assert carts.where(~(sku == "tea")).delete() == 1
+    assert sorted(cart.id for cart in carts) == ["carts/1", "carts/2", "carts/3"]

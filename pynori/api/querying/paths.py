@@ -14,6 +14,7 @@ which a step is looked up. A path is *fanned out* if it leads through a list, an
 from __future__ import annotations
 
 import inspect
+import re
 import sys
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -42,6 +43,7 @@ from pynori.runtime.time.builtin import Builtin
 
 LISTS = (list, tuple, set, frozenset, deque)
 SIZE_NAMES = ("Count", "Length")  # by which RQL knows the size of a list
+_BRACKETS = re.compile(r"(.+)\[([0-9]{0,9})\]")
 _NORMALIZING_OPTIONS = ("str_to_lower", "str_to_upper", "str_strip_whitespace", "coerce_numbers_to_str")
 
 
@@ -508,8 +510,24 @@ def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
         return [None]
     values = [holder]
     for part in step.name.split("."):
-        values = _members(values, _key_step(part))
+        values = _follow_part(values, part)
     return values
+
+
+def _follow_part(holders: list[Any], part: str) -> list[Any]:
+    """Take one part of a dotted path. Unless it is a key, `lines[]` gives the items of a list, and `lines[0]` one."""
+    if (brackets := _BRACKETS.fullmatch(part)) is None:
+        return _members(holders, _key_step(part))
+    name, position = brackets.groups()
+    members = []
+    for holder in items_of(holders):
+        if isinstance(holder, dict) and part in holder:
+            members.append(holder[part])
+            continue
+        for value in _follow_part([holder], name):
+            items = list(value) if isinstance(value, LISTS) else [None]
+            members += (items[int(position) :][:1] or [None]) if position else items
+    return members
 
 
 def _whole_metadata(document: Document) -> dict[str, Any]:
