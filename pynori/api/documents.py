@@ -177,6 +177,8 @@ class Documents[T]:
         if key == "":
             raise InvalidArgument("the id must not be empty. Pass None to use the object's own id or a generated one.")
         if isinstance(key, str):
+            if key.endswith(("/", "|")) and not keys.asks_for_number(self.prefix, key):
+                self.require_whole(key)
             return self._as_own_id(value, key)
         if (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
             # The object would be read back with its own id, and its next put would replace the document with that id.
@@ -210,7 +212,10 @@ class Documents[T]:
     def require_whole(self, key: Key) -> None:
         """Raise InvalidArgument for a string that asks for a generated id, such as `products/2027/`."""
         if (id := self.id_of(key)).endswith(("/", "|")):
-            raise InvalidArgument(f"the id must not end with '{id[-1]}', got {key!r:.60}")
+            raise InvalidArgument(
+                f"the id must not end with '{id[-1]}', got {key!r:.60}. "
+                f"Pass the key without '{self.prefix}' or, for a generated id, none."
+            )
 
     # ---- reads
 

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 Key = str | int | UUID
 
 _INTEGER = re.compile(r"0|-?[1-9][0-9]*")
+_SHARD_ANCHOR = re.compile(r"\$[^$]+\$/")
 # A UUID finds an id in lower case or in capitals, but not one in mixed case.
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-F]{8}(?:-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
@@ -55,7 +56,8 @@ class OwnId(str):
 def id_of(prefix: str, key: Key) -> str:
     """Return the id that a new document with this key gets. Raises InvalidArgument for a key of another type.
 
-    The result ends with `/` or `|` only for a string such as `links/` or `links|`, which asks for a generated id.
+    The result ends with `/` or `|` only for a string with the prefix. That is not an id, so a write refuses it unless
+    it `asks_for_number`.
     """
     if type(key) is not str:
         if not isinstance(key, str):
@@ -70,6 +72,16 @@ def id_of(prefix: str, key: Key) -> str:
     if key[-1] not in "/|~" or not NEEDS_SUFFIX.search(key):
         return prefix + key
     return key if folded(key) == folded(prefix[:-1] + "|") else prefix + key + SUFFIX
+
+
+def asks_for_number(prefix: str, key: str) -> bool:
+    """Return whether a string that ends with `/` or `|` stands for a generated id, and cannot be meant as a key.
+
+    Those are `links/`, `links|` and, for the shard of another document, `links/$users/7$/`.
+    """
+    if not prefix or folded(key[:-1]) == folded(prefix[:-1]):
+        return True
+    return has_prefix(prefix, key) and _SHARD_ANCHOR.fullmatch(key, len(prefix)) is not None
 
 
 def key_of(prefix: str, id: str) -> str:

@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from uuid import UUID
 
 import pyarrow
@@ -448,3 +449,22 @@ def test_an_id_with_a_surrogate_is_refused(db: pynori.Database) -> None:
         db.delete("links/\ud800")
     with pytest.raises(InvalidArgument):
         db.collection("Links").put_many([{"key": "\ud800"}], id="key")
+
+
+def test_a_key_with_the_prefix_and_a_final_slash_generates_no_id(db: pynori.Database) -> None:
+    links = db.collection("Links")
+    for key in ("links/a/b/", "LINKS/a/", "links/a|"):
+        with db.batch() as batch, db.session() as session:
+            for put in (
+                links.put,
+                links.insert,
+                partial(links.put, batch=batch),
+                partial(session.put, collection=links),
+            ):
+                with pytest.raises(InvalidArgument, match="Pass the key without 'links/'"):
+                    put({}, id=key)
+    assert len(links) == 0
+    links.put({"n": 1}, id="a/b/")
+    assert links["a/b/"] == {"n": 1}
+    for prefix in ("links/", "links/$users/7$/"):
+        assert links.put({}, id=prefix) != links.put({}, id=prefix)
