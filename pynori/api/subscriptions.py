@@ -6,7 +6,8 @@ advances the position.
 
 A condition in RQL is evaluated by the database. A field expression cannot be, so the database then delivers the whole
 collection, and each worker tests the documents itself. An alias in the stored query marks such a subscription and ends
-with a digest of the expression, so that a worker with another expression, or with none, can be refused.
+with a digest of the expression, so that a worker with another expression, or with none, can be refused. A comment
+after it lists the stored fields that the expression reads, for the check before a field is renamed.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.subscription_link import Link, Message
 from pynori.errors import (
     AlreadyExists,
+    Forbidden,
     InvalidArgument,
     InvalidQuery,
     JavaScriptError,
@@ -48,7 +50,7 @@ from pynori.security.consumers import consumer_keys
 
 T = TypeVar("T")
 _TESTED_BY_WORKERS = " as tested_by_workers"  # this alias marks the query of a subscription with an expression
-_EXPRESSION_QUERY = re.compile(rf"(.*{_TESTED_BY_WORKERS})(_[0-9a-f]{{16}})?", re.DOTALL)
+_EXPRESSION_QUERY = re.compile(rf"(.*{_TESTED_BY_WORKERS})(_[0-9a-f]{{16}})?( /\*.*\*/)?", re.DOTALL)
 Strategy = Literal["concurrent", "wait", "exclusive", "take_over"]
 OnChange = Literal["keep", "restart"]
 STRATEGIES = {"concurrent": "Concurrent", "wait": "WaitForFree", "exclusive": "OpenIfFree", "take_over": "TakeOver"}
@@ -312,14 +314,18 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
         return documents.translated(over(documents.name, condition).strip(), {}), None
     from pynori.api.querying.conditions import as_condition
     from pynori.api.querying.matching import Matching
+    from pynori.api.querying.needed_fields import tested_paths
     from pynori.api.querying.rows import Row
+    from pynori.rql.tested_paths import note_of
 
     expression = as_condition(condition)._under(documents.root)
     if expression._rql_parts():
         raise InvalidQuery("search() is not allowed in a subscription")
     matching = Matching(documents, expression, documents.database.options)
     digest = hashlib.blake2b(repr(expression).encode(errors="backslashreplace"), digest_size=8).hexdigest()
-    query = f"{over(documents.name, '').strip()}{_TESTED_BY_WORKERS}_{digest}"
+    spellings = (spelling for path in tested_paths(expression, documents.root) for spelling in path.spellings)
+    note = note_of(tuple(step.name for step in spelling.steps) for spelling in spellings)
+    query = f"{over(documents.name, '').strip()}{_TESTED_BY_WORKERS}_{digest}{note}"
     return query, lambda text: bool(matching.matches_among([Row(documents, text)]))
 
 
@@ -377,6 +383,9 @@ def define(
             operations.change_subscription("create", definition | initial)
             return
     elif known[0].has_deletions == deletions and is_same_query(known[0].query, query):
+        if known[0].query != query and _EXPRESSION_QUERY.fullmatch(query):  # The class reads other stored fields.
+            with contextlib.suppress(Forbidden):  # A consumer may be only a reader.
+                operations.change_subscription("update", definition)
         return
     elif expression := _EXPRESSION_QUERY.fullmatch(query):
         _refuse_workers_without_test(known[0])

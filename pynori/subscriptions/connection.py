@@ -34,6 +34,7 @@ from pynori.errors import (
     SubscriptionInUse,
     Unavailable,
 )
+from pynori.rql.sameness import is_same_query
 from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.fair_pool import work_for
@@ -305,7 +306,7 @@ class WorkerConnection(asyncio.Protocol):
             if (entry := subscriptions.entry_of(options.subscription_name)) is None:
                 return
             self._check_consumer(entry)
-            if options.query not in (None, entry["Query"]):
+            if options.query is not None and not is_same_query(options.query, entry["Query"]):
                 raise SubscriptionClosed(
                     f"the subscription '{entry['SubscriptionName']}' has another condition than this worker"
                 )

@@ -119,3 +119,27 @@ def test_an_encrypted_database_of_a_server_and_its_backup(certificates, tmp_path
         check_result(db.collection("Jobs"))
         check_writes(db.collection("Jobs"))
     assert files_with_secret(tmp_path) == []
+
+
+def test_the_rename_of_a_writer_leaves_no_declared_index_behind(node):
+    node.create("renamed")
+    migrations = [pynori.Migration("to hits", "Pages", pynori.Rename("visits", "hits"))]
+    with connect(node, "renamed", node.bearer(renamed="Admin")) as db:
+        db.collection("Pages", indexes=["visits"]).put({"visits": 1})
+        with connect(node, "renamed", node.bearer(renamed="ReadWrite")) as writer:
+            with pytest.raises(Forbidden, match="declared index"):
+                writer.migrate(migrations)
+            assert list(writer.collection("Pages")) == [{"visits": 1}]
+        db.migrate(migrations)
+        assert list(db.catalog()["Pages"].indexes.values()) == [("hits",)]
+
+
+def test_the_check_of_a_rename_reveals_only_scripts_that_a_reader_can_list(node, dead_url):
+    script = {"Name": "copy", "Collections": ["Pages"], "Script": "loadToPages({count: this.visits});"}
+    node.create(
+        "scripted",
+        RavenConnectionStrings={"a": {"Database": "other", "TopologyDiscoveryUrls": [dead_url]}},
+        RavenEtls=[{"Name": "out", "ConnectionStringName": "a", "Disabled": True, "Transforms": [script]}],
+    )
+    (task,) = node.bearer(scripted="Read").call("GET", "/databases/scripted/tasks")["OngoingTasks"]
+    assert task["Configuration"]["Transforms"][0]["Script"] == script["Script"]

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Annotated
 
+import msgspec
 import pytest
 
 from pynori import Formerly, Migration, Rename
@@ -27,6 +28,8 @@ def schema_of(*names):
 
 MISSING = {
     "subscription": lambda db: subscribe(db, "visits > 5"),
+    "field expression": lambda db: subscribe(db, db.collection("Pages").fields.visits > 5),
+    "negated field expression": lambda db: subscribe(db, ~(db.collection("Pages").fields["visits[].a*/"] == 5)),
     "projection": lambda db: subscribe(db, "true select visits as hits"),
     "string": lambda db: subscribe(db, "visits > 5 and title != 'hits' and site.hits > 0"),
     "quoted argument": lambda db: subscribe(db, "exists('visits')"),
@@ -45,6 +48,8 @@ MISSING = {
 }
 FOLLOWING = {
     "subscription": lambda db: subscribe(db, "visits > 5 or hits > 5"),
+    "field expression of the class": lambda db: subscribe(db, db.collection(Page).fields.hits > 5, Page),
+    "field expression of another field": lambda db: subscribe(db, db.collection("Pages").fields.site.visits > 5),
     "quoted arguments": lambda db: subscribe(db, "exists('visits') or exists('hits')"),
     "result of the old name": lambda db: subscribe(db, "true select hits as visits"),
     "subscription of the class": lambda db: db.subscribe("busy", Page, "hits > 5").close(),
@@ -122,3 +127,21 @@ def test_a_declared_index_follows_a_rename(db):
     db.collection("Pages", indexes=[("site", "-visits")]).put({"site": "a", "visits": 10})
     db.migrate(RENAME)
     assert list(db.catalog()["Pages"].indexes.values()) == [("site", "-hits")]
+
+
+def test_a_subscription_keeps_its_position_and_its_workers_when_its_class_gains_the_new_name(db, pages):
+    class Old(msgspec.Struct):
+        hits: int = msgspec.field(name="visits")
+
+    def start(kind):
+        source = db.collection(kind, "Pages")
+        return db.subscribe("busy", source, source.fields.hits > 5, timeout=0)
+
+    old_worker = start(Old)
+    assert [len(batch) for batch in old_worker] == [1]
+    with pytest.raises(MissedRename):
+        db.migrate(RENAME)
+    new_worker = start(Page)
+    assert list(new_worker) == list(old_worker) == []
+    db.migrate(RENAME)
+    assert [page for batch in new_worker for page in batch] == [Page(10)]

@@ -12,11 +12,13 @@ from typing import Any, Final, NamedTuple
 
 from pynori.documents.collection_names import stems_prefix
 from pynori.documents.collection_operations import Order
+from pynori.documents.unique_rules import Path
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.index import Index
 from pynori.rql.parser import parse
+from pynori.rql.tested_paths import split_note
 from pynori.text.filters import lower
 
 ALL_DOCUMENTS: Final = "@all_docs"  # in place of a collection
@@ -38,13 +40,14 @@ class Dependant(NamedTuple):
     writes: Sequence[str] = ()
     source: str = ""  # the part of the definition that names fields
     language: Language = Language.SCRIPT
+    tested_paths: Sequence[Path] = ()  # the fields that the workers of a subscription test
 
 
 def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:
     for entry in entries:
         title = f"the subscription '{entry['SubscriptionName']}'"
-        query = entry["Query"]
-        yield Dependant(title, [parse(query).source.name], source=query, language=Language.RQL)
+        query, paths = split_note(entry["Query"])
+        yield Dependant(title, [parse(query).source.name], source=query, language=Language.RQL, tested_paths=paths)
 
 
 def is_caused_by(index: Index, collection: str) -> bool:

@@ -6,12 +6,15 @@ schema would no longer validate the field.
 **Invariant:** each occurrence of the old name as a word stops the migration, unless it is known to be harmless. That is
 known of a part of the new path, of a field in a schema or in a clause of RQL that has the new name too, and of the
 words of RQL that name a collection, a function or a result.
+
+A caller can thus test a definition for a word. So only what every reader may list can be a dependant, as the scripts of
+tasks are.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -63,9 +66,17 @@ def _would_miss(dependant: Dependant, rename: FieldRename) -> bool:
         case Language.SCHEMA:
             return _schema_would_miss(msgspec.json.decode(dependant.source), rename)
         case Language.RQL:
-            return _query_would_miss(parse(dependant.source), rename)
+            query = parse(dependant.source)
+            return _query_would_miss(query, rename) or _workers_would_miss(dependant.tested_paths, rename)
         case _:
             return _count_old_names(_without_new_path(dependant.source, rename), rename) > 0
+
+
+def _workers_would_miss(tested_paths: Sequence[Path], rename: FieldRename) -> bool:
+    """A name with dots may be a key, or a path in a dict."""
+    dotted = (_without_brackets(".".join(path).split(".")) for path in tested_paths)
+    paths = {*tested_paths, *dotted}
+    return any(rename.path_after(path) not in paths for path in paths)
 
 
 def _count_old_names(text: str, rename: FieldRename) -> int:
@@ -143,4 +154,8 @@ def _count_harmless(clause: list[ast.Expression], rename: FieldRename) -> int:
 
 
 def _names_of(path: ast.Path) -> Path:
-    return tuple(re.sub(r"(\[\d*\])+$", "", name) for name in path.written or path.parts)
+    return _without_brackets(path.written or path.parts)
+
+
+def _without_brackets(names: Iterable[str]) -> Path:
+    return tuple(re.sub(r"(\[\d*\])+$", "", name) for name in names)
