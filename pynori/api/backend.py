@@ -566,6 +566,10 @@ class Backend(ABC):
         Without `is_tagged`, they end with their number, as `products/1` does. A multi-master database refuses that.
         """
 
+    @abstractmethod
+    def pass_numbers_on(self, old_prefix: str, new_prefix: str) -> None:
+        """Have the new ids of one prefix skip all numbers that another has given out."""
+
     def forget_new_ids(self, prefix: str) -> None:
         """Give up the numbers that this client has reserved for a prefix. An embedded database keeps none apart."""
         return

@@ -437,6 +437,11 @@ class ServerBackend(Backend):
     def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         return self._ids.take(prefix, count, is_tagged)
 
+    def pass_numbers_on(self, old_prefix: str, new_prefix: str) -> None:
+        if last := self._ids.skip(old_prefix, 0):
+            self._ids.skip(new_prefix, last)
+            self._ids.forget(new_prefix)
+
     def forget_new_ids(self, prefix: str) -> None:
         self._ids.forget(prefix)
 

@@ -118,6 +118,19 @@ class ServerIds(Locked):
         taken = {to_lower(document["@metadata"]["@id"]) for document in documents if document}
         return {id for id in ids if to_lower(id) not in taken and id.removeprefix(prefix) not in taken}
 
+    def skip(self, prefix: str, last: int) -> int:
+        """Have the server give out no number up to `last`, and return the highest one that it has given up by then.
+
+        This reserves the next range, and gives all of it back.
+        """
+        query: dict[str, Any] = {"tag": prefix[:-1], "identityPartsSeparator": "/", "lastMax": last}
+        reply, _ = self._router.send(Call("GET", database_path(self._database, "/hilo/next", query)))
+        unused = reply.json()
+        last_taken: int = unused["Low"] - 1
+        query = {"tag": prefix[:-1], "end": unused["High"], "last": last_taken}
+        self._router.send(Call("PUT", database_path(self._database, "/hilo/return", query)))
+        return last_taken
+
     def forget(self, prefix: str) -> None:
         """Drop the ranges of a prefix, whose numbers may be in use. The server's next range skips those."""
         run_blocking(self._forget_prefix, prefix)

@@ -614,6 +614,10 @@ class Held(Backend):
         self._check_open()
         return self._ids.take(prefix, count, is_tagged)
 
+    def pass_numbers_on(self, old_prefix: str, new_prefix: str) -> None:
+        self._check_open()
+        self._ids.skip(new_prefix[:-1], self._ids.last_used(old_prefix[:-1]))
+
     @with_our_errors
     def checkpoint(self) -> None:
         """Make a checkpoint, retrying until the option `timeout` has passed while older reads prevent it."""

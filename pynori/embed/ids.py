@@ -79,6 +79,13 @@ class NewIds:
         return ids
 
     @with_our_errors
+    def last_used(self, tag: str) -> int:
+        """Return the highest number of a tag that may have been given out."""
+        tag = to_lower(tag)
+        with self._lock:
+            return self._ranges[tag][0] if tag in self._ranges else self._stored_number(tag)
+
+    @with_our_errors
     def skip(self, tag: str, last: int) -> None:
         """Durably give up the numbers of a tag up to `last`, also those that are reserved already."""
         tag = to_lower(tag)

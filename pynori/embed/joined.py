@@ -566,6 +566,9 @@ class Joined(Backend):
     def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         return self._call(list[str], "new_ids", prefix, count, is_tagged)
 
+    def pass_numbers_on(self, old_prefix: str, new_prefix: str) -> None:
+        self._call(type(None), "pass_numbers_on", old_prefix, new_prefix)
+
     def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
         from pynori.queries.results.files import whole_file
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from uuid import UUID
 
@@ -14,7 +14,7 @@ from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
 from pynori.api.migrations.puts import EXTENSIONS, Put
 from pynori.api.migrations.state import Entries, StepState, note_seen
-from pynori.api.migrations.workspace import Copy, Workspace
+from pynori.api.migrations.workspace import Copy, Move, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.documents.collection_names import FORMER_COLLECTIONS
@@ -162,6 +162,8 @@ class MigrationStep:
             )
         else:
             self.delete(id)
+        if folded(collection) != folded(source.collection):
+            self._workspace.moves.append(Move(source.id, source.collection, target.id, collection))
         _place(document, target, collection)
         return target.id
 
@@ -203,6 +205,16 @@ class MigrationStep:
             copy = self._copy_of(self._workspace.source.generate_id(id))
             if copy.document is None:
                 return copy
+
+
+def bind(
+    change: Callable[..., object], workspace: Workspace, has_step: bool, entries: Entries
+) -> Callable[[Document], object]:
+    """Return a change as a function of the document alone."""
+    if not has_step:
+        return change
+    workspace.freezer = entries.freezer
+    return lambda document: change(document, MigrationStep(workspace, entries))
 
 
 def _has_other_spelling(copy: Copy, id: str) -> bool:

@@ -71,6 +71,15 @@ class Change(msgspec.Struct, gc=False):
     was_deleted: bool = False
 
 
+class Move(msgspec.Struct, gc=False):
+    """A move of a document to another collection."""
+
+    id: str
+    collection: str
+    new_id: str
+    new_collection: str
+
+
 class Workspace:
     """One attempt at a step. `marks` is the token in the ids of marks, and `has_marks` says whether any may exist."""
 
@@ -81,6 +90,7 @@ class Workspace:
         self.stored: dict[str, Stored | None] = {}  # by key, as are the next two
         self.changes: dict[str, Change] = {}
         self._copies: dict[str, Copy] = {}
+        self.moves: list[Move] = []
         self.puts = Puts(partial(_is_current, self._copies))
         self.is_visiting = False
         self.is_lenient = False  # `Collection.migrate` writes fewer class marks, and only warns of lost ones.
@@ -114,6 +124,11 @@ class Workspace:
             self.size_bytes += len(key) if stored is None else len(stored.json)
         self.stored[key] = stored
         return stored
+
+    def is_in_collection(self, key: str) -> bool:
+        """Return whether the earlier visits have left a document in the migrated collection."""
+        stored = self.read(key)
+        return stored is not None and folded(stored.collection) == self._collection
 
     def write_mark(self, id: str, body: bytes | None) -> None:
         """Store or delete an entry of the state, which must have been read."""
