@@ -1,21 +1,24 @@
 """Describes a class to the writer, so that it can edit documents without it (`documents/edits.py`).
 
-That is possible if reading an object only converts the stored values to the declared types. A class with validators,
-constraints, aliases or other options has no description, and the client edits its documents.
+That is possible if reading an object only converts the stored values to the declared types, and checks their
+bounds and lengths. A class with validators or other options has no description, and the client edits its documents.
 """
 
 from __future__ import annotations
 
 import types
+from collections.abc import Sequence
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
-from typing import Any, Final, Literal, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
 
+from pynori.api.constraints import UnknownConstraint, constraint_tests
 from pynori.api.mapping import shapes
+from pynori.api.mapping.history import split_notes
 from pynori.api.mapping.id_fields import find_id_field, is_numbered
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import Model
@@ -34,7 +37,20 @@ _SIMPLE_TYPES: Final[dict[Any, str]] = {
     Builtin.DATETIME: "datetime",
     UUID: "uuid",
 }
-_HARMLESS_OPTIONS: Final = {"frozen", "from_attributes", "title", "validate_assignment"}  # of a pydantic model
+# The options of a pydantic model that change no value. The fields show what it makes of aliases and of unknown types.
+_HARMLESS_OPTIONS: Final = {
+    "alias_generator",
+    "arbitrary_types_allowed",
+    "from_attributes",
+    "frozen",
+    "json_schema_extra",
+    "populate_by_name",
+    "serialize_by_alias",
+    "title",
+    "validate_assignment",
+    "validate_by_alias",
+    "validate_by_name",
+}
 _CONSTANT_FACTORIES: Final = (None, list, dict, set, frozenset, tuple)
 
 
@@ -72,12 +88,15 @@ def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None
     if shape in outer or is_foreign or not _only_converts(shape):
         raise NeedsClient
     fields = (field for field in shape.fields if field.attribute != id_attribute)
+    id_field = None if outer else find_id_field(shape)
+    if id_field is not None and (id_field.is_constrained or _has_alias(shape, id_field)):
+        raise NeedsClient
     # A document without an integer id is read with the number in its id, which only the client does.
-    numbered = None if outer or (id_field := find_id_field(shape)) is None or not is_numbered(id_field) else id_field
+    numbered = id_field if id_field is not None and is_numbered(id_field) else None
     properties = [
         (field.name, _type(int, outer), False)
         if field is numbered
-        else (field.name, _type(field.kind, (*outer, shape)), _may_be_missing(shape, field))
+        else (field.name, _type(field.kind, (*outer, shape), _notes_of(shape, field)), _may_be_missing(shape, field))
         for field in fields
     ]
     # No value fits an empty choice, so the writer leaves a document that has a former name to the client.
@@ -90,7 +109,8 @@ def _only_converts(shape: Shape) -> bool:
         return False
     if shape.library == "pydantic":
         has_hook = any("__get_pydantic_core_schema__" in vars(base) for base in shape.of.__mro__[:-2])
-        return shape.of.model_config.keys() <= _HARMLESS_OPTIONS and not (has_hook or shape.of.model_computed_fields)
+        options = {name for name, value in shape.of.model_config.items() if (name, value) != ("extra", "ignore")}
+        return options <= _HARMLESS_OPTIONS and not (has_hook or shape.of.model_computed_fields)
     if shape.library == "msgspec":
         config = shape.of.__struct_config__
         return not (config.array_like or config.tag_field or config.forbid_unknown_fields or config.omit_defaults)
@@ -98,14 +118,25 @@ def _only_converts(shape: Shape) -> bool:
 
 
 def _is_ordinary(shape: Shape, field: FieldShape) -> bool:
-    if field.is_constrained or field.is_custom or not field.is_stored:
+    if field.is_custom or not field.is_stored:
         return False
     if shape.library == "pydantic":
-        declared = shape.of.model_fields[field.attribute]
-        return field.name == field.attribute and not (declared.validation_alias or declared.validate_default)
+        is_read_as_written = field.read_names[:1] == (field.name,) and not field.name.startswith(("_", "@"))
+        return is_read_as_written and not shape.of.model_fields[field.attribute].validate_default
+    if shape.library == "attrs" and getattr(shape.of.__attrs_attrs__, field.attribute).converter is not None:
+        return False
     in_class = next((vars(base)[field.attribute] for base in shape.of.__mro__ if field.attribute in vars(base)), None)
     has_descriptor = hasattr(in_class, "__set__") and not isinstance(in_class, types.MemberDescriptorType)
     return not has_descriptor and not field.name.startswith(("_", "@"))
+
+
+def _has_alias(shape: Shape, field: FieldShape) -> bool:
+    return shape.library == "pydantic" and field.read_names != (field.attribute,)
+
+
+def _notes_of(shape: Shape, field: FieldShape) -> Sequence[object]:
+    """Return the constraints that pydantic has taken out of the annotation of a field."""
+    return split_notes(shape.of.model_fields[field.attribute].metadata)[0] if shape.library == "pydantic" else ()
 
 
 def _may_be_missing(shape: Shape, field: FieldShape) -> bool:
@@ -115,14 +146,27 @@ def _may_be_missing(shape: Shape, field: FieldShape) -> bool:
     return field.default is not None and shape.factory_of(field) in _CONSTANT_FACTORIES
 
 
-def _type(kind: Any, outer: tuple[Shape, ...]) -> Tree:
-    """Annotations are not unwrapped, because an alias or a `NewType` may hide a constraint."""
+def _type(kind: Any, outer: tuple[Shape, ...], notes: Sequence[object] = ()) -> Tree:
+    """`notes` are the extra arguments of `Annotated`. An alias or a `NewType` is not unwrapped, as it may hide some."""
+    arguments = get_args(kind)
+    if get_origin(kind) is Annotated:
+        return _type(arguments[0], outer, (*arguments[1:], *notes))
+    if shapes.options_of(kind) != [kind]:
+        if get_origin(kind) is not Union or len(arguments) != 2 or types.NoneType not in arguments:
+            raise NeedsClient
+        (member,) = (argument for argument in arguments if argument is not types.NoneType)
+        return "optional", _type(member, outer, notes)
+    try:
+        tests = constraint_tests(kind, notes)
+    except UnknownConstraint:
+        raise NeedsClient from None
+    unconstrained = _unconstrained_type(kind, outer)
+    return ("where", unconstrained, ("and", *tests)) if tests else unconstrained
+
+
+def _unconstrained_type(kind: Any, outer: tuple[Shape, ...]) -> Tree:
     arguments = get_args(kind)
     origin = get_origin(kind) or kind
-    if (options := shapes.options_of(kind)) != [kind]:
-        if len(options) > 1 or types.NoneType not in arguments:
-            raise NeedsClient
-        return "optional", _type(options[0], outer)
     if origin is Literal:
         return _choice(arguments)
     if not isinstance(origin, type) or registered(origin):

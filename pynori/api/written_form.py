@@ -134,6 +134,8 @@ def _annotation_of(tree: Any) -> Any:
     match tree:
         case ["optional", inner]:
             return _annotation_of(inner) | None
+        case ["where", *_]:
+            raise NeedsClient
         case ["choice", values]:
             return cast("Any", Literal)[tuple(values)] if values else _NO_VALUE
         case ["list", item]:

@@ -18,6 +18,7 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
   items of a list for which the condition holds, and appends the values.
 - A *type* is "any", "str", "bool", "int", "number", "date", "datetime", "uuid", `["optional", type]`, `["list", type]`,
   `["dict", type]`, `["choice", values]`, or `["class", fields]` with `[name, type, may be missing]` for each field.
+  `["where", type, condition]` has the values that fulfil a condition, whose field without names is the value.
 """
 
 from __future__ import annotations

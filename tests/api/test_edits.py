@@ -15,11 +15,12 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal, localcontext
 from enum import Enum
 from functools import partial
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pydantic
 import pytest
+from pydantic.alias_generators import to_camel
 
 import pynori
 from pynori.api.document import stored_members
@@ -79,6 +80,48 @@ class RowModel(pydantic.BaseModel):
     id: str | None = None
 
 
+class LimitedBox(pydantic.BaseModel):
+    size: int = pydantic.Field(0, ge=0, lt=3)
+
+
+class LimitedModel(pydantic.BaseModel, extra="ignore", populate_by_name=True):
+    n: int = pydantic.Field(gt=-4, description="a count")
+    x: Annotated[float, pydantic.Field(ge=-0.1, le=1000)] = 1.5
+    y: pydantic.confloat(gt=0, lt=4) | None = None
+    money: Decimal | None = pydantic.Field(Decimal(1), ge=Decimal("-2.25"))
+    s: str = pydantic.Field("", max_length=2)
+    tags: list[pydantic.constr(min_length=1, max_length=1)] = pydantic.Field([], max_length=2)
+    box: LimitedBox | None = None
+    flag: bool = False
+    state: State = State.NEW
+    mode: Literal["a", "b"] = "a"
+    at: datetime | None = None
+    boxes: list[LimitedBox] | None = None
+    free: Any = None
+    serial: int = 0
+    id: str | None = None
+
+
+@dataclass
+class LimitedRow:
+    n: Annotated[int, msgspec.Meta(ge=-3, description="a count")]
+    x: Annotated[float, msgspec.Meta(gt=-0.2, le=1000)] = 1.5
+    y: Annotated[float, msgspec.Meta(lt=4)] | None = None
+    money: Decimal | None = Decimal(1)
+    s: Annotated[str, msgspec.Meta(max_length=2), "a note"] = ""
+    flag: bool = False
+    state: State = State.NEW
+    mode: Literal["a", "b"] = "a"
+    at: datetime | None = None
+    tags: Annotated[list[str], msgspec.Meta(max_length=2)] = field(default_factory=list)
+    box: Box | None = None
+    boxes: list[Box] | None = None
+    free: Any = None
+    serial: int = 0
+    id: str | None = None
+
+
+KINDS = [dict, Row, RowModel, LimitedRow, LimitedModel]
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 STORED = {
     "n": "0 1 2 -3 7 9007199254740993 9223372036854775807",
@@ -243,7 +286,7 @@ def compare(db, kind, seeds):
     return sum(result is not None for result in results)
 
 
-@pytest.mark.parametrize("kind", [dict, Row, RowModel])
+@pytest.mark.parametrize("kind", KINDS)
 def test_an_edit_has_the_result_of_the_client(memory, kind):
     assert compare(memory, kind, range(600)) > 200
 
@@ -381,6 +424,28 @@ def test_a_malformed_body_is_refused(server, url, route, body):
     assert refusal.value.status == 400
 
 
+class Job(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
+    id: str | None = None
+    run_state: str = pydantic.Field("new", max_length=4)
+    tries_left: int = pydantic.Field(ge=0)
+
+
+def test_a_class_with_limits_and_aliases_needs_one_request_and_keeps_its_limits(url, requests_of):
+    with pynori.open(url) as db:
+        jobs = db.collection(Job)
+        first, second = jobs.put_many([Job(triesLeft=1), Job(triesLeft=2)])
+        waiting = jobs.where(jobs.fields.run_state == "new").order_by(jobs.fields.tries_left)
+        sent = requests_of(db)
+        assert waiting.claim(run_state="äöüß").id == first
+        assert jobs.increment(first, tries_left=-1).tries_left == 0
+        assert jobs.update(second, tries_left=5).tries_left == 5
+        assert sent == ["bulk_docs/edit"] * 3
+        for call in partial(jobs.increment, first, tries_left=-1), partial(waiting.claim, run_state="taken"):
+            with pytest.raises(DocumentDoesNotFit):
+                call()
+        assert [(job["runState"], job["triesLeft"]) for job in db.scan(prefix="jobs/")] == [("äöüß", 0), ("new", 5)]
+
+
 def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of):
     @dataclass
     class Meter:
@@ -400,6 +465,6 @@ def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of
 
 
 if __name__ == "__main__":
-    for compared in (dict, Row, RowModel):
+    for compared in KINDS:
         with pynori.open("mem://") as database:
             print(compared.__name__, compare(database, compared, range(*map(int, sys.argv[1:]))), "edits")

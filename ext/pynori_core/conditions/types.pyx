@@ -28,6 +28,8 @@ cdef bint type_fits(Evaluation* evaluation, BlittableValue wanted, BlittableValu
         return simple_type_fits(evaluation, wanted, &value)
     if is_word(name, b"optional"):
         return value.type == BLITTABLE_NULL or type_fits(evaluation, argument, value)
+    if is_word(name, b"where"):
+        return type_fits(evaluation, argument, value) and value_fulfils(evaluation, element_of(&wanted, 2), value)
     if is_word(name, b"choice"):
         return value.type in (BLITTABLE_STRING, BLITTABLE_INTEGER) \
             and is_among(evaluation, scalar_of(evaluation, value), &argument)
@@ -38,6 +40,14 @@ cdef bint type_fits(Evaluation* evaluation, BlittableValue wanted, BlittableValu
     if is_word(name, b"dict"):
         return items_fit(evaluation, argument, &value)
     return is_word(name, b"class") and fields_fit(evaluation, &argument, &value)
+
+
+cdef bint value_fulfils(Evaluation* evaluation, BlittableValue condition, BlittableValue value) noexcept nogil:
+    cdef BlittableValue document = evaluation.document
+    evaluation.document = value
+    cdef bint holds = condition_holds(evaluation, condition)
+    evaluation.document = document
+    return holds and not evaluation.is_undecided
 
 
 cdef bint simple_type_fits(Evaluation* evaluation, BlittableValue name, const BlittableValue* value) noexcept nogil:

@@ -136,7 +136,7 @@ def _type_of(paths: tuple[FieldPath, ...], root: FieldPath) -> Tree:
     """Return a type that has only those fields of a class which some paths begin with."""
     properties = {}
     for path in paths:
-        if path.reading is not Reading.PLAIN or path.is_renamed or path.is_ambiguous or not path.steps:
+        if not _is_read_as_stored(path) or path.is_ambiguous or not path.steps:
             raise NeedsClient
         first = root.child(path.steps[0].attribute)
         if not first.is_id:
@@ -158,7 +158,7 @@ def _plain_field(path: FieldPath) -> _Field | None:
     """Describe a field, or return None unless its class only converts the stored values."""
     names = tuple(step.name for step in path.steps)
     is_typed = path.root is not Any
-    if path.reading is not Reading.PLAIN or path.is_renamed or path.has_enum_values or (is_typed and path.is_ambiguous):
+    if not _is_read_as_stored(path) or path.has_enum_values or (is_typed and path.is_ambiguous):
         return None
     if path.is_id and is_typed:
         return _Field(names, ColumnReading.KEY, str, (path.prefix,)) if path.types == {str} else None
@@ -170,7 +170,16 @@ def _plain_field(path: FieldPath) -> _Field | None:
         return None
     kind, reading = _reading_of(path)
     field = _Field(names, reading, kind, ())
-    return field._replace(default=_default_of(path, field))
+    return field if path.is_renamed else field._replace(default=_default_of(path, field))
+
+
+def _is_read_as_stored(path: FieldPath) -> bool:
+    """Return whether a document that has a field under its own name gives the object that value.
+
+    pydantic's `populate_by_name` adds a name that no class writes. A column has no default then, which leaves the
+    documents without the field to the class.
+    """
+    return path.reading is Reading.PLAIN and not path.has_history and path.spellings[0].rql == path.rql
 
 
 def _reading_of(path: FieldPath) -> tuple[Any, ColumnReading]:
@@ -217,7 +226,7 @@ def declared_column(root: FieldPath, given: str | Field) -> IndexColumn:
         reason = (
             "a name has a dot or a bracket" if has_signs else "only its class can tell its value from the stored one"
         )
-        if path.is_renamed:
+        if path.has_history:
             reason = "it has former names or aliases. Declare the index after a migration has made those needless."
         raise InvalidArgument(f"'{path.title}' cannot be indexed, because {reason}") from None
     # As in `_test_of`, the nested field of a dict may turn out to be in the items of a list.
