@@ -361,6 +361,18 @@ def test_import_is_light() -> None:
     assert done.stdout == "[]\n", done.stderr
 
 
+def test_a_find_by_an_index_loads_no_parser_and_no_tls(tmp_path: Path) -> None:
+    with pynori.open(tmp_path) as database:
+        database.collection("Users", unique=["n"]).put({"n": 1})
+    program = (
+        "import sys, pynori; users = pynori.open(sys.argv[1]).collection('Users'); "
+        "assert users.where(users.fields.n == 1).first(); "
+        "print([m for m in ('pynori.rql', 'pynori.queries', 'ssl') if m in sys.modules])"
+    )
+    done = run(sys.executable, "-c", program, str(tmp_path))
+    assert done.stdout == "[]\n", done.stderr
+
+
 def test_a_first_query_loads_no_compiler() -> None:
     """Nor a server, a stemmer, the libraries for tables, or the code of features that it does not use."""
     heavy = "pynori.expr.tree pynori.linq pynori.server pynori.http quickjs snowballstemmer numpy pyarrow uvloop"

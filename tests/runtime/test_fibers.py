@@ -12,8 +12,8 @@ import uvloop
 from greenlet import getcurrent
 
 from pynori.errors import OperationCanceled
+from pynori.runtime.net.waiting_socket import WaitingSocket
 from pynori.runtime.scheduling.fibers import Fiber
-from pynori.runtime.scheduling.waits import WaitingSocket
 
 on_both_loops = pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 

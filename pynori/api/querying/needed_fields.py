@@ -16,7 +16,6 @@ from pynori.api.querying.conditions import AllOf, AnyItem, AnyOf, Condition, Fie
 from pynori.api.querying.paths import FieldPath, Step
 from pynori.api.querying.rows import Row
 from pynori.errors import UnknownField
-from pynori.rql import ast, parse
 
 
 def require_fields(row: Row[Any], paths: Iterable[FieldPath]) -> Any:
@@ -81,6 +80,8 @@ def tested_paths(condition: Condition, root: FieldPath | None) -> Iterator[Field
             for term in condition.operands:
                 yield from paths_in(term)
         case Rql() if root is not None:
+            from pynori.rql import ast, parse  # few programs need it, and it is slow to import
+
             text = condition.clause.text.format(*["$value"] * len(condition.clause.values))
             where = parse(f"from Documents where {text}").where
             assert where is not None

@@ -25,7 +25,7 @@ from pynori.letters import to_lower
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.scheduling.waits import WaitingSocket
+from pynori.runtime.net.waiting_socket import WaitingSocket
 
 # A request with this header field asks for a mark at the end of the body. The same field of the response names it.
 END_MARK_FIELD = "Pynori-End-Mark"
