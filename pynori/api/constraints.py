@@ -55,12 +55,12 @@ def _test_of(kind: Any, name: str, limit: object) -> Tree:
     if name in _BOUNDS and kind in _READINGS:
         return _BOUNDS[name], ("field", [], _READINGS[kind]), _operand_of(kind, limit)
     if name in _LENGTHS and (get_origin(kind) or kind) in (str, list) and type(limit) is int:
-        length = "length", ("field", [], "json")
+        length: Tree = "length", ("field", [], "json")
         return "compare", "<=", *((limit, length) if name == "min_length" else (length, limit))
     raise UnknownConstraint
 
 
-def _operand_of(kind: type, limit: Any) -> Tree:
+def _operand_of(kind: Any, limit: Any) -> Tree:
     """Libraries differ in how they convert a limit of another type than the value's, unless it is a small integer."""
     is_small_integer = type(limit) is int and abs(limit) < 2**53
     if not (is_small_integer or (type(limit) is kind and kind is not int and math.isfinite(limit))):

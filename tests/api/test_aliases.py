@@ -323,3 +323,20 @@ def test_an_update_does_not_reset_a_nested_field_with_an_alias_path(db):
         pages.update(1, part=OnlyPath(stats={"hits": 4}))
     assert pages[1].part.hit_count == 3
     assert db.collection(camel_model(AlsoPath)).update(1, part=AlsoPath(hitCount=4)).part.hit_count == 4
+
+
+@dataclass
+class Part:
+    sub_items: list[Stats]
+
+
+class Whole(BaseModel, alias_generator=to_camel):
+    part: Part
+
+
+@pytest.mark.parametrize("name", ["hitCount", "hit_count"])
+def test_an_item_that_is_appended_within_a_dataclass_keeps_its_aliased_values(db, name):
+    wholes = db.collection(Whole)
+    wholes.put({"part": {"subItems": [{"hitCount": 1}]}}, id=1)
+    wholes.update(1, {"part.sub_items": wholes.fields.part.sub_items.appending({name: 9})})
+    assert [item.hit_count for item in wholes[1].part.sub_items] == [1, 9]
