@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from pynori.api.models import register_type
     from pynori.api.options import Keywords
     from pynori.api.querying.aggregates import Aggregate, Avg, Count, CountDistinct, Max, Min, Sum
+    from pynori.api.querying.explanation import Explanation
     from pynori.api.querying.fields import Condition, Field, Fields
     from pynori.api.querying.functions import Day, Hour, Length, Month, Substring, Year
     from pynori.api.querying.selection import Match, Selection
@@ -63,7 +64,7 @@ __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "marked", "schema_of", "decimal_of", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
     "Declarations",
-    "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match", "Formerly",
+    "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match", "Explanation", "Formerly",
     "Aggregate", "Count", "CountDistinct", "Sum", "Avg", "Min", "Max",
     "Year", "Month", "Day", "Hour", "Length", "Substring",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
@@ -85,6 +86,7 @@ _MODULES = {
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
+    "querying.explanation": "Explanation",
     "querying.aggregates": "Aggregate Avg Count CountDistinct Max Min Sum",
     "querying.functions": "Day Hour Length Month Substring Year", "computed": "Computed", "unique": "Duplicates Unique",
     "migrations.definitions": "Migration MigrationExample MigrationReport MigrationState",

@@ -49,6 +49,7 @@ class AsyncSelection(_Async[Selection[T]]):
     max = awaited(Selection.max, "query")
     group_by = awaited(Selection.group_by, "query")
     distinct = awaited(Selection.distinct, "query")
+    explain = awaited(Selection.explain)
     update = awaited(Selection.update, "write")
     delete = awaited(Selection.delete, "write")
 

@@ -31,6 +31,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.values import to_json
 from pynori.api.write_order import WriteOrder
 from pynori.documents.conflict_check import incomplete_for_conflict
+from pynori.documents.query_sources import QuerySource
 from pynori.documents.wire import ChangePage, QueryBody, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
@@ -235,6 +236,9 @@ class Operations(Protocol):
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         """Patch or delete the documents that a query finds, and return their number. `query` is the request's JSON."""
+
+    def query_sources(self, query: bytes) -> list[QuerySource]:
+        """Return the source of a query on each shard that it reads, without running it. `query` is as above."""
 
     def begin_collection_operation(self, order: Order) -> Progress:
         """Begin a rename or a drop. The result is about another order if that one has to end first."""

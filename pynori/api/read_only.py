@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 # Any other method of `Operations` counts as a write.
 _READING_OPERATIONS = frozenset((
     "back_up_to", "configuration", "conflict_versions", "conflicted_ids", "counters", "index_state",
-    "read_attachment", "read_series", "revisions", "subscriptions", "validate_schema",
+    "query_sources", "read_attachment", "read_series", "revisions", "subscriptions", "validate_schema",
 ))  # fmt: skip
 
 

@@ -28,6 +28,7 @@ from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.router import RANGE_IS_BEYOND_END, Router
 from pynori.documents.classes import FieldRename
 from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress
+from pynori.documents.query_sources import QuerySource
 from pynori.documents.restore_points import RestorePoint, choose_named
 from pynori.documents.wire import SeriesArrays
 from pynori.errors import (
@@ -127,6 +128,10 @@ class ServerOperations:
         result, node = self._operate_on_node(call)
         writes.await_replicas(self._router, self._name, node)
         return int(result["Total"] - result.get("Skipped", 0))
+
+    def query_sources(self, query: bytes) -> list[QuerySource]:
+        reply, _ = self._router.send(self._call("POST", "/queries", query, debug="source"))
+        return msgspec.convert(reply.json()["Results"], list[QuerySource])
 
     def begin_collection_operation(self, order: Order) -> Progress:
         return msgspec.json.decode(_checked(self._send("POST", "/collections/operations", order)).body, type=Progress)

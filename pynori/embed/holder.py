@@ -59,7 +59,7 @@ OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
     "delete_counter", "delete_series", "index_state", "read_attachment", "read_series", "reset_index", "revisions",
     "subscriptions", "change_subscription", "validate_schema", "conflicted_ids", "conflict_versions",
-    "begin_collection_operation", "collection_progress", "check_field_rename",
+    "begin_collection_operation", "collection_progress", "check_field_rename", "query_sources",
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",

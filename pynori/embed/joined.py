@@ -39,6 +39,7 @@ from pynori.documents.collection_operations import FIELD as OPERATIONS
 from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress, unfinished_orders
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
+from pynori.documents.query_sources import QuerySource
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.unique_rules import Upserted, UpsertRequest
 from pynori.documents.wire import ChangePage
@@ -649,6 +650,9 @@ class _JoinedOperations:
             WAIT_MS_MAX,
             _EFFECTS.get(name, "read"),
         )
+
+    def query_sources(self, query: bytes) -> list[QuerySource]:
+        return msgspec.convert(self.__getattr__("query_sources")(query), list[QuerySource])
 
     def add_to_counter(self, id: str, name: str, delta: int) -> int:
         return int(self._joined._once("add_to_counter", id, name, delta))

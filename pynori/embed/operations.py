@@ -33,6 +33,7 @@ from pynori_core.documents import (
 from pynori import limits
 from pynori.api.options import Options
 from pynori.documents.classes import FieldRename
+from pynori.documents.query_sources import QuerySource
 from pynori.embed.folder_files import PROBE
 from pynori.embed.store import MEMORY
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
@@ -111,6 +112,9 @@ class HeldOperations:
                 return int(result["Total"] - result.get("Skipped", 0))
 
         return parts.on_loop(change)
+
+    def query_sources(self, query: bytes) -> list[QuerySource]:
+        return [self._held.loaded_queries().source_of(query)]
 
     def begin_collection_operation(self, order: Order | dict[str, Any]) -> Progress:
         from pynori.documents.collection_operations import read_order

@@ -26,6 +26,7 @@ from pynori.api.column_offers import body_with_offer
 from pynori.api.inline import inline_read, require_thread
 from pynori.api.records import Answer, Response, read_answer
 from pynori.documents.database import Database
+from pynori.documents.query_sources import QuerySource
 from pynori.documents.wire import OFFERS_COLUMNS
 from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.parts import CLOSED, EmbeddedParts
@@ -135,6 +136,12 @@ class EmbeddedQueries(Part):
         """As `answer`, with the stamp of the documents in place of their etag."""
         response, last_etag = self.answer(query)
         return response, stamp_of(self._database, last_etag)
+
+    def source_of(self, body: bytes) -> QuerySource:
+        """Return where the query in a body of `POST /queries` would get its candidates."""
+        from pynori.queries.sources import describe_source
+
+        return self._while_open(self._on_loop, partial(describe_source, self._pipelines, request_in(body)))
 
     def hold_moment(self, bodies: Sequence[bytes]) -> str:
         """Hold a moment with the indexes that some queries need, and return its id."""

@@ -48,7 +48,7 @@ class QueryRequest:
     skip_duplicate_checking: bool = False
     projection: ProjectionBehavior = ProjectionBehavior.DEFAULT
     metadata_only: bool = False
-    debug: str = ""  # "entries" or "explain"
+    debug: str = ""  # "entries", "explain" or "source"
     time_series_names: bool = False
     streams: bool = False  # The request came to /streams/queries.
     patches: bool = False  # The request is a patch by query, so its `update` clause is allowed.

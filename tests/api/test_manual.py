@@ -71,6 +71,14 @@ def test_the_page_of_schemas() -> None:
     exec(block, {"__name__": "__main__"})
 
 
+def test_the_example_of_explain() -> None:
+    section = (ROOT / "docs/indexes.md").read_text().split("## How a selection runs")[1].split("\n## ")[0]
+    (block,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+    names: dict[str, Any] = {}
+    exec(block, names)
+    names["db"].close()
+
+
 def test_the_example_of_compression(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (block,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/compression.md").read_text(), re.DOTALL)
     monkeypatch.chdir(tmp_path)

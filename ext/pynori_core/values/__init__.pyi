@@ -46,6 +46,8 @@ class Find:
     @property
     def idle_number(self) -> int:
         """The number of an index that it uses and whose last recorded use is not recent, or 0."""
+    def index_numbers(self) -> list[int]:
+        """Return the number of the index that each branch reads, or no numbers if it scans."""
     @property
     def total(self) -> int: ...
     def step(self) -> bool:

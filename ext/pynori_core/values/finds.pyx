@@ -315,6 +315,17 @@ cdef class Find:
     def idle_number(self):
         return self.finder.idle_number
 
+    def index_numbers(self):
+        cdef size_t position
+        if self.finder.scans or not self.finder.collection:
+            return []
+        self.snapshot.enter()              # The records of the indexes are in its pages.
+        try:
+            return [self.finder.plan.branches[position].route.index.number
+                    for position in range(self.finder.plan.branch_count)]
+        finally:
+            self.snapshot.leave()
+
     @property
     def total(self):
         return self.finder.total

@@ -387,6 +387,13 @@ class Matching[T]:
         except NeedsClient:
             return None
 
+    @property
+    def is_loose(self) -> bool:
+        """Whether an index of RQL may have any number of candidates that do not match."""
+        upper = self.upper
+        lower = self._bounds.lower
+        return upper is not lower and (upper is ALWAYS or lower is NEVER)
+
     def useful_filter(self) -> FilterPlan | None:
         """Return the filter for the candidates, unless nearly all of them are expected to match.
 
@@ -394,8 +401,8 @@ class Matching[T]:
         """
         if self.upper is self._bounds.lower:
             return None
-        is_loose = self.upper is ALWAYS or self._bounds.lower is NEVER or self.has_rejected
-        return self.filter_for(self.condition) if is_loose or self.guards is not None else None
+        is_useful = self.is_loose or self.has_rejected or self.guards is not None
+        return self.filter_for(self.condition) if is_useful else None
 
     def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
         """Return the rows for which the condition holds.

@@ -207,6 +207,11 @@ def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
     return any_of(*parts)
 
 
+def keys_unknown_to_index(keys: Sequence[SortKey]) -> list[SortKey]:
+    """Return the keys by which an index of RQL may misplace any document."""
+    return [key for key in keys if _irregular(key) is ALWAYS]
+
+
 def _contenders[T](matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Iterate over a set of matches that is certain to contain the first `count` in the order of the keys."""
     first_key = keys[0]

@@ -22,7 +22,7 @@ from datetime import timedelta
 from functools import partial
 from operator import attrgetter
 from types import GenericAlias
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -83,6 +83,9 @@ from pynori.errors import (
     SeveralMatches,
     TimeoutExpired,
 )
+
+if TYPE_CHECKING:
+    from pynori.api.querying.explanation import Explanation
 
 _fits = attrgetter("fits")
 
@@ -207,7 +210,7 @@ class Selection[T]:
     def _path(self, field: Field) -> FieldPath:
         return path_of(field, self._documents.root)
 
-    def _matching(self, *more: Condition, writes: bool = False) -> Matching[T]:
+    def _matching(self, *more: Condition, writes: bool = False, kind: type[Matching[Any]] = Matching) -> Matching[T]:
         """Create the `Matching` for one operation, with the selection's conditions, `more`, and those of a session's
         hooks.
 
@@ -223,7 +226,7 @@ class Selection[T]:
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
-        matching = Matching(documents, condition, options, includes, writes, guards, self._query.shard_context)
+        matching = kind(documents, condition, options, includes, writes, guards, self._query.shard_context)
         matching.skips_invalid = self._query.skips_invalid
         matching.needs_known_class = writes and tests_subclass(condition, documents.root, documents.model.shapes)
         return matching
@@ -281,12 +284,11 @@ class Selection[T]:
 
     def all(self) -> Results[T]:
         """Return the matching objects."""
-        query = self._query
         if self._scope is None and (results := self._certain_results()) is not None:
             return results
         matching = self._matching()
         matching.wants_total = True
-        if query.order or query.is_paged or not matching.needs_one_query:
+        if self._needs_page(matching):
             rows, last_response, included, total = matching.at_one_moment(partial(self._read_page, matching))
         else:
             rows = matching.all_matches()
@@ -307,6 +309,21 @@ class Selection[T]:
             results.read_related = self._scope.related
         total.set_in(results, matching)
         return results
+
+    def _needs_page(self, matching: Matching[T]) -> bool:
+        return bool(self._query.order) or self._query.is_paged or not matching.needs_one_query
+
+    def explain(self) -> Explanation:
+        """Return how `all` would read the matches now. This reads no documents, and builds no index."""
+        from pynori.api.querying.explanation import Rehearsal, explain
+
+        rehearsal = self._matching(kind=Rehearsal)
+        assert isinstance(rehearsal, Rehearsal)
+        if self._needs_page(rehearsal):
+            self._page(rehearsal)
+        else:
+            rehearsal.all_matches()
+        return explain(rehearsal, self._query.order)
 
     def _certain_results(self) -> Results[T] | None:
         query = self._query

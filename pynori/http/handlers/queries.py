@@ -68,6 +68,7 @@ from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, param
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
+from pynori.queries.sources import describe_source
 from pynori.queries.threads import TooLongForTheLoop, WouldBlock, gather, leave_the_loop, threaded
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.durations import timespan_ms
@@ -139,7 +140,7 @@ def get_stream(request: Request) -> Reply:
 
 def run_with_any_options(request: Request, body: bytes, form: str) -> Reply:
     flags = flags_of(request)._replace(streams=form != RESULTS)
-    if form == "csv" or flags.debug == "explain" or request.flag(MERGED) or request.flag("checkfirst"):
+    if form == "csv" or flags.debug in ("explain", "source") or request.flag(MERGED) or request.flag("checkfirst"):
         return run_as_sent(request, form)
     return run_query(request, body, flags, form)
 
@@ -254,6 +255,10 @@ async def run_as_sent(request: Request, form: str) -> Answer:
     query = query_in_url(request) if request.method == "GET" else query_in_body(request)
     if form != RESULTS:
         return await stream(request, query)
+    if query.debug == "source":
+        pipelines = pipelines_of(request.server, request.open_database())
+        source = await with_known_indexes(request, partial(describe_source, pipelines, query))
+        return json_response({"Results": [msgspec.to_builtins(source)]})
     planned = await plan_request(request, query)
     if query.debug == "explain":
         return json_response({"Results": explanation(planned.plan, planned.scans)})
@@ -350,8 +355,8 @@ def with_flags(request: Request, query: QueryRequest) -> QueryRequest:
 
 def flags_of(request: Request) -> Flags:
     debug = to_lower(request.text("debug"))
-    if debug not in ("", "entries", "explain"):
-        raise InvalidArgument(f"the query parameter 'debug' must be entries or explain, got '{debug[:40]}'")
+    if debug not in ("", "entries", "explain", "source"):
+        raise InvalidArgument(f"the query parameter 'debug' must be entries, explain or source, got '{debug[:40]}'")
     metadata_only = request.flag("metadataonly")
     return Flags(metadata_only, request.flag("addtimeseriesnames"), False, debug, request.flag("nativestages", True))
 

@@ -32,7 +32,8 @@ from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
-from pynori.sharding.queries.shard_context import sole_shard
+from pynori.sharding.queries.shard_context import queried_shards, sole_shard
+from pynori.sharding.shards import together
 
 QUERY_IDS_PER_SHARD: Final = 10**12  # a running query's id is (shard number + 1) times this, plus its id on the shard
 
@@ -67,6 +68,9 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     query_request = await _query_of(request, **changes)
     if query_request.debug == "explain":
         return await settle(orchestrator.forward(orchestrator.any_shard()))
+    if query_request.debug == "source":
+        parts = await together(map(orchestrator.json, queried_shards(orchestrator.map, query_request)))
+        return json_response({"Results": [source for part in parts for source in part["Results"]]})
     try:
         if aggregates.handles(orchestrator, query_request):
             return await aggregates.respond(orchestrator, query_request)

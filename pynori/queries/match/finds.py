@@ -40,11 +40,11 @@ def find_plan_of(query: Query, parameters: Mapping[str, Any]) -> Document:
 def prepare_indexes(database: Database, plan: Plan, options: QueryRequest, values: Values) -> None:
     """Build the value index for which a find has wished often enough. Call it before the query opens its snapshot."""
     find_plan = find_plan_of(plan.query, values.parameters)
-    database.value_indexes.prepare(_collection_key(plan), find_plan, options.scans_first, leave_the_loop)
+    database.value_indexes.prepare(collection_key_of(plan), find_plan, options.scans_first, leave_the_loop)
 
 
 def run_find(plan: Plan, snapshot: DocumentSnapshot, values: Values) -> Found:
-    find = finish_find(begin_find(snapshot, _collection_key(plan), find_plan_of(plan.query, values.parameters)))
+    find = finish_find(begin_find(snapshot, collection_key_of(plan), find_plan_of(plan.query, values.parameters)))
     ids = find.ids()
     page_ids = ids[plan.page.skip : plan.page.skip + plan.page.take]
     found = Found(find.total, (Row(snapshot, id) for id in page_ids))
@@ -52,5 +52,5 @@ def run_find(plan: Plan, snapshot: DocumentSnapshot, values: Values) -> Found:
     return found
 
 
-def _collection_key(plan: Plan) -> bytes:
+def collection_key_of(plan: Plan) -> bytes:
     return lower(plan.collection or "").encode(errors="replace")

@@ -384,10 +384,15 @@ async def find_shape(pipelines: Pipelines, request: QueryRequest) -> Shape:
     return await gil.run(request.is_long, lambda: pipelines.shape_of(request, values))
 
 
-async def plan_query(pipelines: Pipelines, request: QueryRequest) -> PlannedQuery:
-    """Plan a query, create the automatic index that it needs, and wait for the index."""
+async def plan_without_index(pipelines: Pipelines, request: QueryRequest) -> PlannedQuery:
+    """Plan a query, which has yet to `wait` for its index."""
     began_ms = pipelines.clock.monotonic_ms()
     shape = await find_shape(pipelines, request)
-    planned = await gil.run(request.is_long, lambda: PlannedQuery(pipelines, shape, request, began_ms))
+    return await gil.run(request.is_long, lambda: PlannedQuery(pipelines, shape, request, began_ms))
+
+
+async def plan_query(pipelines: Pipelines, request: QueryRequest) -> PlannedQuery:
+    """Plan a query, create the automatic index that it needs, and wait for the index."""
+    planned = await plan_without_index(pipelines, request)
     await planned.wait()
     return planned
