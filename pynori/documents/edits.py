@@ -9,6 +9,8 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
   "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts", "ends", and "folds", whose operand
   is the string in lower case. A time is in ticks. `["id", ids, the same in lower case]` tests the document's id. In
   `["any", field, condition]`, the fields of the condition are those of one item of a list.
+- The condition `["tuples", fields, columns]` holds if the values of the fields equal one of some tuples. Each column
+  has their constants for one field. The tuples are sorted, with null before numbers, and those before strings.
 - A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/". A constant or an operand
   may be `["decimal", digits]`.
 - The condition `["compare", sign, value, value]` has "==", "<" or "<=". A *value* is like a number, but of any type,

@@ -181,6 +181,8 @@ cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noex
         return id_is_among(evaluation, element_of(&condition, 1), element_of(&condition, 2))
     if is_word(name, b"compare"):
         return comparison_holds(evaluation, &condition)
+    if is_word(name, b"tuples"):
+        return tuple_is_among(evaluation, element_of(&condition, 1), element_of(&condition, 2))
     if not (is_any or is_word(name, b"and")):
         return field_test_holds(evaluation, &condition)
     for index in range(1, blittable_count(&condition)):
@@ -286,6 +288,51 @@ cdef bint list_contains(Evaluation* evaluation, const BlittableValue* field, con
         if evaluation.is_undecided:
             break
     return False
+
+
+cdef bint tuple_is_among(Evaluation* evaluation, BlittableValue fields, BlittableValue columns) noexcept nogil:
+    """Each field narrows down a range of the sorted tuples. The next one is read only if some are left."""
+    cdef BlittableValue column = element_of(&columns, 0)
+    cdef BlittableValue field
+    cdef Scalar value
+    cdef uint32_t count = blittable_count(&column)
+    cdef uint32_t start = 0
+    cdef uint32_t end = count
+    cdef uint32_t index
+    for index in range(blittable_count(&fields)):
+        field = element_of(&fields, index)
+        column = element_of(&columns, index)
+        if column.type != BLITTABLE_ARRAY or blittable_count(&column) != count:
+            return give_up(evaluation)
+        value = field_convert(evaluation, &field, field_find(evaluation, &field))
+        start = first_position_after(evaluation, &column, start, end, value, False)
+        end = first_position_after(evaluation, &column, start, end, value, True)
+        if start == end or evaluation.is_undecided:
+            return False
+    return start < end
+
+
+cdef uint32_t first_position_after(Evaluation* evaluation, const BlittableValue* column, uint32_t start, uint32_t end,
+                                   Scalar value, bint skips_equal) noexcept nogil:
+    """Return where a range of sorted constants stops being less than a value, or with `skips_equal` at most that."""
+    cdef Comparison comparison
+    cdef Scalar constant
+    cdef uint32_t middle
+    while start < end and not evaluation.is_undecided:
+        middle = start + (end - start) // 2
+        constant = scalar_of(evaluation, element_of(column, middle))
+        comparison = scalars_compare(evaluation, constant, value)
+        if comparison == IS_UNRELATED:
+            comparison = IS_LESS if kind_rank(&constant) < kind_rank(&value) else IS_GREATER
+        if comparison == IS_LESS or (comparison == IS_EQUAL and skips_equal):
+            start = middle + 1
+        else:
+            end = middle
+    return start
+
+
+cdef inline int kind_rank(const Scalar* scalar) noexcept nogil:
+    return 0 if scalar.kind == SCALAR_NONE else 1 if is_numeric(scalar) else 2
 
 
 # ---- arithmetic

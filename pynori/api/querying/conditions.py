@@ -18,6 +18,7 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from datetime import UTC, date, datetime
 from enum import Enum
 from itertools import repeat
+from types import FunctionType, NoneType
 from typing import Any, NoReturn, Self
 from uuid import UUID
 
@@ -31,6 +32,8 @@ from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin
 
 INCOMPARABLE = (TypeError, ValueError, ArithmeticError)
+_ALTERNATIVES_TRIED_MAX = 16  # A find has a branch for each of so many.
+_HASHED_TYPES = frozenset((str, int, bool, float, NoneType, UUID, Builtin.DATE))  # Equal values have equal hashes.
 Confirmed = Container["Rql"]  # the conditions in RQL that the database has found to hold for a document
 
 
@@ -167,11 +170,23 @@ class AllOf(_Chain):
 
 
 class AnyOf(_Chain):
-    __slots__ = ()
+    __slots__ = ("_gathered",)
     sign = "|"
 
+    def __init__(self, operands: Sequence[Condition]) -> None:
+        self.operands = operands
+        self._gathered: Sequence[Condition] | None = None
+
+    @property
+    def gathered(self) -> Sequence[Condition]:
+        """The operands or, if they are many, equivalent ones with a `TupleAmong` for the equalities of some fields."""
+        if self._gathered is None:
+            is_long = len(self.operands) > _ALTERNATIVES_TRIED_MAX
+            self._gathered = _gather_tuples(self.operands) if is_long else self.operands
+        return self._gathered
+
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
-        return any(operand._holds(record, confirmed) for operand in self.operands)
+        return any(operand._holds(record, confirmed) for operand in self.gathered)
 
 
 class AnyItem(Condition):
@@ -361,6 +376,74 @@ class EqualsIgnoringCase(TextTest):
 
     def accepts_text(self, text: str) -> bool:
         return folded(text) == folded(self.operands[0])
+
+
+class TupleAmong(AnyOf):
+    """Alternatives that each require the same fields to equal constants. They are looked up instead of tried in turn.
+
+    `tuples` has the constants of each alternative, in the order of `paths`.
+    """
+
+    __slots__ = ("_hashed", "paths", "tuples")
+
+    def __init__(
+        self, operands: Sequence[Condition], paths: Sequence[FieldPath], tuples: Sequence[tuple[Any, ...]]
+    ) -> None:
+        self.operands = self._gathered = operands
+        self.paths = paths
+        self.tuples = tuples
+        self._hashed = frozenset(tuples)
+
+    def narrowest_test(self) -> Among:
+        """Return a test that all matches pass: that of the field with the most different constants."""
+        columns = [list(dict.fromkeys(column)) for column in zip(*self.tuples, strict=True)]
+        path, constants = max(zip(self.paths, columns, strict=True), key=lambda pair: len(pair[1]))
+        return Among(path, constants)
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        fields = [path.values_of(record) for path in self.paths]
+        if all(len(values) == 1 and _is_found_by_hash(values[0]) for values in fields):
+            return tuple(value for (value,) in fields) in self._hashed
+        return super()._holds(record, confirmed)
+
+
+def _gather_tuples(alternatives: Sequence[Condition]) -> list[Condition]:
+    gathered: list[Condition] = []
+    groups: dict[tuple[FieldPath, ...], list[tuple[Condition, tuple[Any, ...]]]] = {}
+    for alternative in alternatives:
+        required = alternative.operands if isinstance(alternative, AllOf) else (alternative,)
+        tests = [test for test in required if type(test) is Among and _is_plain_equality(test)]
+        if not tests or len(tests) < len(required):
+            gathered.append(alternative)
+            continue
+        tests.sort(key=lambda test: test.path.title)
+        constants = tuple(test.operands[0] for test in tests)
+        groups.setdefault(tuple(test.path for test in tests), []).append((alternative, constants))
+    for paths, members in groups.items():
+        operands, tuples = zip(*members, strict=True)
+        gathered.append(operands[0] if len(operands) == 1 else TupleAmong(operands, paths, tuples))
+    return gathered
+
+
+def _is_plain_equality(test: Among) -> bool:
+    """Return whether a test means no more than `value == constant`."""
+    path = test.path
+    has_other_rule = test._has_times or path.has_enum_values or path.is_address or path.is_fanned_out
+    return len(test.operands) == 1 and _is_found_by_hash(test.operands[0]) and not has_other_rule
+
+
+def _is_found_by_hash(value: Any) -> bool:
+    kind = type(value)
+    return kind in _HASHED_TYPES or (isinstance(value, Enum) and not isinstance(kind.__eq__, FunctionType))
+
+
+def loosen_tuples(condition: Condition) -> Condition:
+    """Return a condition that all matches fulfil, in which the narrowest test of each `TupleAmong` stands for it."""
+    if isinstance(condition, TupleAmong):
+        return condition.narrowest_test()
+    if isinstance(condition, AnyOf):
+        return AnyOf(list(map(loosen_tuples, condition.gathered)))
+    return AllOf(list(map(loosen_tuples, condition.operands))) if isinstance(condition, AllOf) else condition
 
 
 def without_rql(condition: Condition) -> Condition:

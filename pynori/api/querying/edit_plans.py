@@ -40,6 +40,7 @@ from pynori.api.querying.conditions import (
     Not,
     Range,
     StartsWith,
+    TupleAmong,
     comparable,
 )
 from pynori.api.querying.fields import Field, Removal
@@ -55,6 +56,7 @@ _FIRST_TICK: Final = datetime(1, 1, 1, tzinfo=UTC)
 _TICKS_PER_MICROSECOND: Final = 10
 # The engine compares a value with each operand in turn, so Python's sets are faster for a long list.
 _FILTER_SIZE_BYTES_MAX: Final = 4_096
+_PART_SIZE_BYTES_MAX: Final = PLAN_SIZE_BYTES_MAX // 2 - 64  # of a filter's condition or type; the rest is their names
 
 
 # ---- fields
@@ -103,20 +105,40 @@ def _reading_of(kind: Any) -> str:
 
 def filter_plan(model: Model[Any], condition: Condition) -> FilterPlan:
     """Return the plan of the filter that drops the documents for which a condition is false."""
+    kind = type_of(model)
+    if len(kind or b"") > _PART_SIZE_BYTES_MAX:
+        raise NeedsClient
+    return FilterPlan(encode_filter(condition), kind)
+
+
+def encode_filter(condition: Condition) -> msgspec.Raw:
+    """Return the JSON of a condition that is tested on all candidates of an RQL query, or by a report."""
     try:
-        plan = FilterPlan(msgspec.Raw(msgspec.json.encode(condition_tree(condition))), type_of(model))
+        tree = condition_tree(condition)
+        where = msgspec.json.encode(tree)
     except ValueError, RecursionError:
         raise NeedsClient from None
-    if len(plan.where) > _FILTER_SIZE_BYTES_MAX or len(plan.type or b"") > PLAN_SIZE_BYTES_MAX // 2:
+    if len(where) > _PART_SIZE_BYTES_MAX or len(where) - _size_of_tuples(tree) > _FILTER_SIZE_BYTES_MAX:
         raise NeedsClient
-    return plan
+    return msgspec.Raw(where)
+
+
+def _size_of_tuples(tree: Tree) -> int:
+    """Return the size of the JSON of those constants of a condition which the engine finds by a binary search."""
+    if tree[0] == "tuples":
+        return len(msgspec.json.encode(tree[2]))
+    return sum(map(_size_of_tuples, tree[1:])) if tree[0] in ("and", "or", "not") else 0
 
 
 def condition_tree(condition: Condition) -> Tree:
     if isinstance(condition, Not):
         return "not", condition_tree(condition.operand)
-    if isinstance(condition, AllOf | AnyOf):
-        return "and" if isinstance(condition, AllOf) else "or", *map(condition_tree, condition.operands)
+    if isinstance(condition, AllOf):
+        return "and", *map(condition_tree, condition.operands)
+    if isinstance(condition, TupleAmong) and (tree := _tuples_tree(condition)) is not None:
+        return tree
+    if isinstance(condition, AnyOf):
+        return "or", *map(condition_tree, condition.gathered)
     if isinstance(condition, IdAmong):
         return "id", sorted(condition.ids), sorted(set(map(folded, condition.ids)))
     if isinstance(condition, Comparison):
@@ -130,6 +152,19 @@ def condition_tree(condition: Condition) -> Tree:
     if isinstance(condition, AnyItem):
         return "any", _field(path, "json"), condition_tree(condition.condition)
     return _test_tree(condition, shapes.sole(path.kind))
+
+
+def _tuples_tree(condition: TupleAmong) -> Tree | None:
+    """Return None if the engine has to try the alternatives in turn, as it does for decimals."""
+    tests = list(map(condition_tree, map(Among, condition.paths, zip(*condition.tuples, strict=True))))
+    if any(test[0] != "in" or tuple in map(type, test[2]) for test in tests):
+        return None
+    tuples = sorted(zip(*(test[2] for test in tests), strict=True), key=lambda row: list(map(_rank_of_constant, row)))
+    return "tuples", [test[1] for test in tests], list(zip(*tuples, strict=True))
+
+
+def _rank_of_constant(constant: Any) -> tuple[int, Any]:
+    return (0, 0) if constant is None else (2 if isinstance(constant, str) else 1, constant)
 
 
 def _steps_to_list(path: FieldPath) -> int | None:

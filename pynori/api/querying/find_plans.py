@@ -38,6 +38,7 @@ from pynori.api.querying.conditions import (
     Not,
     Range,
     StartsWith,
+    TupleAmong,
 )
 from pynori.api.querying.edit_plans import condition_tree, declared_field, ticks_of
 from pynori.api.querying.fields import Field, as_field
@@ -275,8 +276,11 @@ def _is_short(number: Decimal) -> bool:
 
 def _branches_of(condition: Condition) -> list[_Branch]:
     """Multiply the alternatives of a condition out, as far as they stay few."""
+    if isinstance(condition, TupleAmong):
+        branch = _branch_of([condition.narrowest_test()])
+        return [_Branch(branch.tests, branch.is_whole and len(condition.paths) == 1)]
     if isinstance(condition, AnyOf):
-        branches = [branch for operand in condition.operands for branch in _branches_of(operand)]
+        branches = [branch for operand in condition.gathered for branch in _branches_of(operand)]
         return branches if len(branches) <= BRANCHES_MAX else [_Branch([], False)]
     required = condition.operands if isinstance(condition, AllOf) else (condition,)
     branches = [_branch_of([part for part in required if not isinstance(part, AnyOf)])]

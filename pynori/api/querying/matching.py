@@ -42,7 +42,7 @@ from pynori.api.options import Options
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.bound_patterns import cached_bounds
 from pynori.api.querying.bounds import Bounds, bounds_of
-from pynori.api.querying.conditions import AllOf, Condition, Rql
+from pynori.api.querying.conditions import AllOf, Condition, Rql, loosen_tuples
 from pynori.api.querying.edit_plans import filter_plan
 from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
@@ -130,7 +130,10 @@ class Matching[T]:
 
     @cached_property
     def _bounds(self) -> Bounds:
-        return bounds_of(self.condition, cached_bounds)
+        bounds = bounds_of(self.condition, cached_bounds)
+        if bounds.upper is ALWAYS and bounds.lower is NEVER:  # as for too many alternatives
+            return replace(bounds, upper=bounds_of(loosen_tuples(self.condition), cached_bounds).upper)
+        return bounds
 
     @property
     def upper(self) -> Clause:
