@@ -2,12 +2,13 @@
 
 That is possible if reading an object only converts the stored values to the declared types, and checks their
 bounds and lengths. A class with validators or other options has no description, and the client edits its documents.
+A read that needs only some fields may do with a description of those.
 """
 
 from __future__ import annotations
 
 import types
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
@@ -67,6 +68,23 @@ def type_of(model: Model[Any]) -> Tree:
     return encoded
 
 
+def type_of_fields(model: Model[Any], attributes: Container[str]) -> Tree:
+    """Return a type with only some fields of a class, whose constraints it ignores. Raises NeedsClient.
+
+    The caller must know that no code of the class changes these fields. A document of this type may be invalid.
+    """
+    if not _is_one_plain_class(model) or not model.owns_unmarked or model.is_tagged or model.relatives():
+        raise NeedsClient
+    (shape,) = model.shapes
+    fields = [field for field in shape.fields if field.attribute in attributes]
+    if _has_own_layout(shape) or not all(_is_read_by_name(shape, field) for field in fields):
+        raise NeedsClient
+    properties = [
+        (field.name, _type(shapes.bare(field.kind), (shape,)), _may_be_missing(shape, field)) for field in fields
+    ]
+    return "class", properties + _absent_names(fields)
+
+
 def type_of_value(kind: Any) -> Tree:
     """Return the type for an annotation. Raises NeedsClient."""
     return _type(kind, ())
@@ -74,12 +92,16 @@ def type_of_value(kind: Any) -> Tree:
 
 @lru_cache(shapes.CLASSES_CACHED)
 def _encoded_type(model: Model[Any]) -> msgspec.Raw | None:
-    if len(model.shapes) > 1 or model.kind is not model.shapes[0].of or registered(model.kind):
+    if not _is_one_plain_class(model):
         return None
     try:
         return msgspec.Raw(msgspec.json.encode(_class_type(model.shapes[0], (), model.id_attribute)))
     except NeedsClient:
         return None
+
+
+def _is_one_plain_class(model: Model[Any]) -> bool:
+    return len(model.shapes) == 1 and model.kind is model.shapes[0].of and not registered(model.kind)
 
 
 def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None = None) -> Tree:
@@ -99,25 +121,39 @@ def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None
         else (field.name, _type(field.kind, (*outer, shape), _notes_of(shape, field)), _may_be_missing(shape, field))
         for field in fields
     ]
-    # No value fits an empty choice, so the writer leaves a document that has a former name to the client.
-    properties += [(name, ("choice", ()), True) for field in shape.fields for name in field.other_names]
-    return "class", properties
+    return "class", properties + _absent_names(shape.fields)
+
+
+def _absent_names(fields: Sequence[FieldShape]) -> list[Tree]:
+    """No value fits an empty choice, so the engine leaves a document that has a former name to the client."""
+    return [(name, ("choice", ()), True) for field in fields for name in field.other_names]
 
 
 def _only_converts(shape: Shape) -> bool:
-    if not shape.is_passive or not all(_is_ordinary(shape, field) for field in shape.fields):
+    if not shape.is_passive or _has_own_layout(shape):
+        return False
+    if not all(_is_read_by_name(shape, field) for field in shape.fields):
         return False
     if shape.library == "pydantic":
-        has_hook = any("__get_pydantic_core_schema__" in vars(base) for base in shape.of.__mro__[:-2])
         options = {name for name, value in shape.of.model_config.items() if (name, value) != ("extra", "ignore")}
-        return options <= _HARMLESS_OPTIONS and not (has_hook or shape.of.model_computed_fields)
+        return options <= _HARMLESS_OPTIONS and not shape.of.model_computed_fields
     if shape.library == "msgspec":
         config = shape.of.__struct_config__
-        return not (config.array_like or config.tag_field or config.forbid_unknown_fields or config.omit_defaults)
-    return not hasattr(shape.of, "__pydantic_fields__")
+        return not (config.forbid_unknown_fields or config.omit_defaults)
+    return True
 
 
-def _is_ordinary(shape: Shape, field: FieldShape) -> bool:
+def _has_own_layout(shape: Shape) -> bool:
+    """Return whether a class may read its documents otherwise than as one property for each field."""
+    if shape.library == "pydantic":
+        return any("__get_pydantic_core_schema__" in vars(base) for base in shape.of.__mro__[:-2])
+    if shape.library == "msgspec":
+        config = shape.of.__struct_config__
+        return bool(config.array_like or config.tag_field)
+    return hasattr(shape.of, "__pydantic_fields__")
+
+
+def _is_read_by_name(shape: Shape, field: FieldShape) -> bool:
     if field.is_custom or not field.is_stored:
         return False
     if shape.library == "pydantic":

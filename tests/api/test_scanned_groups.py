@@ -16,7 +16,7 @@ from typing_extensions import TypedDict
 import pynori
 from pynori import Avg, Count, CountDistinct, Day, Hour, Length, Max, Min, Month, Substring, Sum, Year, limits
 from pynori.api.querying import summaries
-from pynori.errors import InvalidArgument
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 
 class State(enum.Enum):
@@ -53,6 +53,14 @@ OrderModel = pydantic.create_model(
     **{name: (kind, ...) for name, kind in (REQUIRED | {"lines": list[LineModel] | None}).items()},
     city=(str, "Oslo"),
     tags=(list[str], []),
+)
+CheckedOrder = pydantic.create_model(  # Some documents break its constraints, and the engine does not know a URL.
+    "CheckedOrder",
+    __config__=pydantic.ConfigDict(extra="forbid"),
+    **{name: (kind, ...) for name, kind in (REQUIRED | {"lines": list[LineModel] | None}).items()},
+    city=(str, pydantic.Field("Oslo", min_length=4)),
+    tags=(list[str], pydantic.Field([], max_length=1)),
+    link=(pydantic.AnyUrl | None, None),
 )
 OrderStruct = msgspec.defstruct("OrderStruct", [*REQUIRED.items(), ("city", str, "Oslo"), ("tags", list[str], [])])
 OrderDict = TypedDict("OrderDict", KINDS, total=False)
@@ -109,7 +117,7 @@ def outcome(takes_reports: bool, matches: Any, keys: list[Any], named: dict[str,
 
 
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.parametrize("kind", [dict, Order, OrderModel, OrderStruct, OrderDict])
+@pytest.mark.parametrize("kind", [dict, Order, OrderModel, CheckedOrder, OrderStruct, OrderDict])
 def test_a_scan_gives_what_the_objects_give(memory, scans, kind, seed):
     rng = random.Random(seed)
     is_untidy = bool(seed % 2)
@@ -139,6 +147,47 @@ def test_a_document_that_may_not_fit_its_class_is_left_to_the_client(memory, sca
     orders = memory.collection(Order)
     assert len(orders.where().group_by(orders.fields.token)) == 1
     assert scans == [False]
+
+
+class Ticket(pydantic.BaseModel):
+    state: str
+    title: str = pydantic.Field(max_length=5)
+    owner: str = ""
+
+    @pydantic.field_validator("owner")
+    @classmethod
+    def lower(cls, owner: str) -> str:
+        return owner.lower()
+
+
+def test_only_the_fields_of_a_grouping_have_to_be_plain(memory, scans):
+    stored = memory.collection("Tickets")
+    stored.put_many([{"state": "new", "title": "a", "owner": "Ada"}, {"state": "new", "title": "too long"}])
+    tickets = memory.collection(Ticket)
+    T = tickets.fields
+    assert tickets.where().group_by(T.state, n=Count()) == [{"state": "new", "n": 2}]
+    assert scans == [True]
+    assert tickets.where().skip_invalid().group_by(T.state, n=Count()) == [{"state": "new", "n": 1}]
+    assert tickets.where().distinct(T.owner) == ["", "ada"]
+    assert tickets.where(T.owner.endswith("da")).group_by(T.state, n=Count()) == [{"state": "new", "n": 1}]
+    stored.put({"title": "b"})
+    with pytest.raises(DocumentDoesNotFit):
+        tickets.where().group_by(T.state)
+    assert not any(scans[1:])
+
+
+def test_a_field_under_its_second_name_is_grouped_by_the_client(memory, scans):
+    class Link(pydantic.BaseModel, populate_by_name=True):
+        url: pydantic.AnyUrl | None = None
+        group_name: str = pydantic.Field("none", alias="groupName")
+
+    stored = memory.collection("Links")
+    stored.put_many([{"groupName": "a"}, {}])
+    links = memory.collection(Link)
+    assert links.where().distinct(links.fields.group_name) == ["a", "none"]
+    stored.put({"group_name": "b"})
+    assert links.where().distinct(links.fields.group_name) == ["a", "b", "none"]
+    assert scans == [True, False]
 
 
 def test_an_expired_document_is_in_no_group(memory):

@@ -148,6 +148,11 @@ def _type_of(paths: tuple[FieldPath, ...], root: FieldPath) -> Tree:
 # ---- columns
 
 
+def is_plain(path: FieldPath) -> bool:
+    """Return whether the class of a field only converts its stored values."""
+    return _plain_field(path) is not None
+
+
 def _field_of(path: FieldPath) -> _Field:
     if (field := _plain_field(path)) is None:
         raise NeedsClient

@@ -19,14 +19,16 @@ import msgspec
 
 from pynori.api import edits
 from pynori.api.computed import Applied
-from pynori.api.edit_types import NeedsClient
+from pynori.api.edit_types import NeedsClient, type_of, type_of_fields
 from pynori.api.mapping import shapes
 from pynori.api.querying.aggregates import Count, Group, Grouping, Groups
-from pynori.api.querying.edit_plans import declared_field, function_tree
+from pynori.api.querying.edit_plans import declared_field, encode_filter, function_tree
 from pynori.api.querying.fields import Field
+from pynori.api.querying.find_plans import is_plain
 from pynori.api.querying.functions import Column, ComputedPath, Function
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
+from pynori.api.querying.needed_fields import tested_paths
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import ALWAYS
 from pynori.api.querying.shared_paths import shared_child, shared_root
@@ -52,19 +54,34 @@ _decode_result = msgspec.json.Decoder(_Result).decode
 
 def scanned_groups(matching: Matching[Any], grouping: Grouping) -> Groups | None:
     """Return the groups of the matches, or None if their objects have to be read."""
-    filter = matching.filter_for(matching.condition)
-    if filter is None:
+    if matching.documents.name[:1] in ("", "@"):
         return None
     with suppress(NeedsClient, LimitExceeded, Overloaded, InvalidQuery):
+        where = encode_filter(matching.condition)
+        kind = _type_for(matching, grouping)
         report = _Report(grouping, matching.documents.model.id_attribute)
         # An index leaves out the archived documents.
         has_index = matching.upper is not ALWAYS
         documents_max = _documents_worth_scanning(matching) if has_index else None
-        report.plan.objects = Objects(_json(filter.where), _json(filter.type), has_index, documents_max)
+        report.plan.objects = Objects(_json(where), _json(kind), has_index, documents_max)
         results = matching.ask(Lookup(ALWAYS, report=report.text())).results
         are_many = len(results) > _LOOP_GROUPS_MAX
         return run_blocking(report.groups_in, results) if are_many else report.groups_in(results)
     return None
+
+
+def _type_for(matching: Matching[Any], grouping: Grouping) -> Tree:
+    """Return the type of the documents that the engine may judge: the whole class, or else the fields that are used.
+
+    The latter suffice, because an invalid document that has those fields counts with their stored values.
+    """
+    documents = matching.documents
+    with suppress(NeedsClient):
+        return type_of(documents.model)
+    paths = [*tested_paths(matching.condition, documents.root), *grouping.field_paths()]
+    if matching.skips_invalid or not all(map(is_plain, paths)):
+        raise NeedsClient
+    return type_of_fields(documents.model, {path.steps[0].attribute for path in paths if not path.is_id})
 
 
 def _documents_worth_scanning(matching: Matching[Any]) -> int:
