@@ -15,6 +15,7 @@ from pynori_core.reports import Scan
 
 from pynori import limits
 from pynori.documents.scan_plans import DOCUMENT, ONE, Objects, ScanPlan
+from pynori.queries.reports import row_aggregates
 from pynori.queries.reports.values import to_json
 from pynori.rql import format_query, parse
 from pynori.rql.reports import is_report
@@ -240,6 +241,25 @@ def test_a_path_without_brackets_takes_the_item_of_its_group(desk):
         for value in ("L.q * L.u", "L.q * 1", "floor(L.q)", "coalesce(L.q, 0)"):
             assert "[].q" in (await desk.ask(f"from Orders select sum({value})", 400))["Message"]
 
+    desk(test)
+
+
+def test_an_aggregate_of_a_second_array_is_computed_once_for_each_document(desk, monkeypatch):
+    value_counts = []
+    aggregate_of = row_aggregates.aggregate_of
+
+    def count_values(function, values):
+        value_counts.append(len(values))
+        return aggregate_of(function, values)
+
+    async def test(desk: Desk) -> None:
+        keys = [{"k": number} for number in range(1_500)]
+        await store(desk, [{"l": keys, "m": list(range(start, start + 1_500))} for start in (0, 7)])
+        text = "from Orders group by l[].k select key(), max(m[]), sum(m[]) as total, sum(l[].k) as own"
+        assert await rows(desk, text) == [[key, 1_506, 1_506 * 1_500, 2 * key] for key in range(1_500)]
+        assert sum(value_counts) <= 2 * 2 * 3 * 1_500  # for two runs, two documents and three aggregates
+
+    monkeypatch.setattr(row_aggregates, "aggregate_of", count_values)
     desk(test)
 
 

@@ -36,6 +36,7 @@ from pynori.text.filters import lower
 Slots = tuple[Any, ...]
 Evaluate = Callable[[Slots], Any]
 Load = Callable[[str], Any]
+ANY_ROW: Final = object()  # in both slots of a loop, to evaluate what is the same for all of its items
 _MEAN: Final = Context(prec=28, traps=[])
 _QUOTIENT: Final = Context(prec=17, traps=[])  # beyond the range of a double
 _OF_SINGLE_VALUES: Final = ("+", "-", "*", "/", "coalesce", "part", "substring", "floor")
@@ -43,6 +44,10 @@ _OF_SINGLE_VALUES: Final = ("+", "-", "*", "/", "coalesce", "part", "substring",
 
 class _Instant(int):
     """The ticks of a timestamp, which do not compare with numbers."""
+
+
+class DependsOnRow(Exception):
+    """A path has met an array, of which a loop that `ANY_ROW` stands for may have chosen an item."""
 
 
 def evaluator_of(tree: Tree, load: Load = lambda id: MISSING, is_single: bool = False) -> Evaluate:
@@ -137,6 +142,8 @@ def _member(holder: Any, path: str, slots: Slots = (), is_single: bool = False) 
 def _member_of_items(items: list[Any], path: str, slots: Slots, is_single: bool) -> Any:
     """Follow a path from the present item if an enclosing loop has the array, and otherwise from all items."""
     for looped, item in zip(slots[1::2], slots[2::2], strict=True):
+        if looped is ANY_ROW:
+            raise DependsOnRow
         if looped is items:
             return _member(item, path, slots, is_single)
     members = (_member(item, path, slots) for item in jobs.checked(items))

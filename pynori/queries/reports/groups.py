@@ -52,10 +52,6 @@ class GroupTable:
     def __bool__(self) -> bool:
         return bool(self._groups)
 
-    def add_row(self, keys: list[Any], inputs: list[list[Any]]) -> None:
-        """Add a row that has some values for each input."""
-        self.merge(keys + [_aggregate(function, inputs[position]) for function, position in self._plan.aggregates])
-
     def merge(self, partial_group: Group) -> None:
         group = self._group_for(partial_group[: self._key_count])
         for column, (function, position) in self._columns:
@@ -72,7 +68,7 @@ class GroupTable:
         identity = tuple(map(self._identity_of, keys))
         if identity not in self._groups:
             group = [*keys]
-            group += [{} if name == "distinct" else _aggregate(name, []) for name, _ in self._plan.aggregates]
+            group += [{} if name == "distinct" else aggregate_of(name, []) for name, _ in self._plan.aggregates]
             self._budget.hold(memory.VALUE_SIZE_BYTES * (len(group) + 1) + sum(map(_text_size, identity)))
             self._groups[identity] = group
         return self._groups[identity]
@@ -104,7 +100,8 @@ def empty_group(plan: ScanPlan) -> Group:
     return [None if function in ("min", "max") else 0 for function, _ in plan.aggregates]
 
 
-def _aggregate(function: Function, values: list[Any]) -> Any:
+def aggregate_of(function: Function, values: list[Any]) -> Any:
+    """Return what a partial group has for some values."""
     if function == "distinct":
         return values
     if function in ("min", "max"):

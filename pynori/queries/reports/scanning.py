@@ -16,8 +16,9 @@ from pynori.documents.scan_plans import ScanPlan
 from pynori.errors import InvalidQuery
 from pynori.limits import GIL_STEP_ITEMS, ID_SIZE_BYTES_MAX, MIB
 from pynori.queries import memory
-from pynori.queries.reports.evaluation import evaluator_of, input_evaluator_of, key_evaluator_of, rows_of
+from pynori.queries.reports.evaluation import evaluator_of, key_evaluator_of, rows_of
 from pynori.queries.reports.groups import Budget, Group, GroupTable
+from pynori.queries.reports.row_aggregates import RowAggregates
 from pynori.queries.reports.values import MISSING, from_json, normalized
 from pynori.queries.scan_threads import run_step
 from pynori.runtime.scheduling import jobs
@@ -110,13 +111,13 @@ def _fold_in_python(documents: DocumentSnapshot, plan: ScanPlan, ids: Iterator[s
     loops = [evaluator_of(tree, load) for tree in plan.loops]
     holds = evaluator_of(plan.where, load)
     keys = [key_evaluator_of(tree, load) for tree in plan.keys]
-    inputs = [input_evaluator_of(tree, load) for tree, _ in plan.inputs]
+    aggregates = RowAggregates(plan, load)
     count = 0
     for id in ids:
         jobs.check()
         stored = documents.get(id)
         assert stored is not None, "the scan has read the same snapshot"
         for row in filter(holds, rows_of(loops, (from_json(stored.json.decode()),))):
-            table.add_row([normalized(key(row)) for key in keys], [values_of(row) for values_of in inputs])
+            table.merge([normalized(key(row)) for key in keys] + aggregates.of_row(row))
         count += 1
     return count
