@@ -588,9 +588,9 @@ class Backend(ABC):
     def count(self) -> int:
         return sum(self.whole_counts(None).values())
 
+    @abstractmethod
     def whole_counts(self, collection: str | None) -> dict[str, int]:
-        """As `collections`, for a user who counts one of them or, for None, all. A server may refuse for conflicts."""
-        return self.collections()
+        """As `collections`, for a user who counts all or only one of them. A server may refuse for conflicts."""
 
     def require_no_conflicts(self, collection: str | None, prefix: str = "") -> None:
         """Raise IncompleteResult if a document is in conflict that has this prefix and, unless None, this collection.

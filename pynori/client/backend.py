@@ -257,9 +257,10 @@ class ServerBackend(Backend):
         return self._count_documents({})
 
     def whole_counts(self, collection: str | None) -> dict[str, int]:
-        if self._options.allow_partial:
-            return self.collections()
-        return self._count_documents({REQUIRE_ALL_KEY: collection or ALL_COLLECTIONS})
+        query = {"collection": collection} if collection else {}
+        if not self._options.allow_partial:
+            query[REQUIRE_ALL_KEY] = collection or ALL_COLLECTIONS
+        return self._count_documents(query)
 
     def _count_documents(self, query: dict[str, str]) -> dict[str, int]:
         reply, _ = self.router.send(Call("GET", database_path(self.name, "/collections/stats", query)))

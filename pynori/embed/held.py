@@ -45,6 +45,7 @@ from pynori.api.records import Response, Stored
 from pynori.api.snapshot import Scan, sizes
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogChange
+from pynori.documents.collection_counts import count_collection
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -344,6 +345,13 @@ class Held(Backend):
     def collections(self) -> dict[str, int]:
         self.expiry.settle()
         return sizes(self.store.collections())
+
+    @with_our_errors
+    def whole_counts(self, collection: str | None) -> dict[str, int]:
+        if collection is None:
+            return self.collections()
+        with contextlib.closing(self.snapshot()) as snapshot:
+            return count_collection(snapshot, collection)
 
     @with_our_errors
     def require_no_conflicts(self, collection: str | None, prefix: str = "") -> None:

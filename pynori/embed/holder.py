@@ -52,7 +52,7 @@ from pynori.security.keys import check_value
 T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids",
-    "pass_numbers_on", "put_indexes", "read", "statistics", "back_up",
+    "pass_numbers_on", "put_indexes", "read", "statistics", "back_up", "whole_counts",
     "release_moment", "end_precedence", "catalog", "suspected_duplicates", "last_purged_etag",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((

@@ -578,6 +578,9 @@ class Joined(Backend):
     def collections(self) -> dict[str, int]:
         return self._call(dict[str, int], "collections")
 
+    def whole_counts(self, collection: str | None) -> dict[str, int]:
+        return self._call(dict[str, int], "whole_counts", collection)
+
     def count(self) -> int:
         return self._call(int, "count")
 

@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
+from pynori.documents.collection_counts import count_collection
 from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
@@ -22,12 +23,16 @@ MEASURED = (("Documents", "document", 1), ("Tombstones", "tombstone", 1), ("Revi
 
 
 def statistics(request: Request) -> Response:
-    """Return the number of documents in each collection. With `includeEmpty`, also list those that once had some."""
+    """Return the number of documents in each collection, or in `collection`. `includeEmpty` adds the emptied ones."""
     database = request.open_database().database
-    counts = database.collections()
-    if request.flag("includeempty"):
+    if collection := request.text("collection"):
+        with closing(database.snapshot()) as snapshot:
+            counts = count_collection(snapshot, collection)
+    elif request.flag("includeempty"):
         with closing(database.snapshot()) as snapshot:
             counts = {name: count for name, count, *_ in snapshot.collections()}
+    else:
+        counts = database.collections()
     return json_response(
         {
             "CountOfDocuments": database.document_count(),

@@ -247,3 +247,11 @@ def test_a_subclass_neither_drops_nor_renames_the_documents_of_other_classes(db)
         with pytest.raises(InvalidArgument, match="other classes"):
             call()
     assert animals.drop() == 2
+
+
+def test_the_length_of_a_collection_is_read_without_those_of_the_others(db: pynori.Database) -> None:
+    db.collection("Others").put({})
+    db.collection("ΟΔΟΣ & Straße").put_many([{}, {}])
+    assert len(db.collection("ΟΔΟΣ & STRAßE")) == 2
+    assert len(db.collection("Missing")) == 0
+    assert db.backend.whole_counts("others") == {"others": 1}
