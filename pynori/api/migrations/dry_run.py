@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import count
@@ -16,12 +16,11 @@ from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.history import Record
-from pynori.api.migrations.moves import find_lost_rule, targets_of
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
+from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
 from pynori.api.migrations.state import RehearsedEntries
-from pynori.api.migrations.step import bind
 from pynori.api.migrations.supervision import Supervision
 from pynori.api.migrations.unique_fields import LapseCheck, known_rules, renamed_rules
 from pynori.api.migrations.variables import forbid_memory
@@ -91,9 +90,7 @@ class DryRun:
         self._rules = known_rules(database)  # with those that the rehearsed renames would add
         self._overlay = _Overlay(database)
 
-    def rehearse(
-        self, migration: Migration, record: Record, progress: Progress, keep_alive: Callable[[], None] = lambda: None
-    ) -> MigrationReport:
+    def rehearse(self, migration: Migration, record: Record, progress: Progress) -> MigrationReport:
         """Report on the part of a migration that its record does not show as done."""
         has_step = takes_step(migration.change)
         marks = record.marks or SystemRand().random_bytes(8).hex()
@@ -103,9 +100,8 @@ class DryRun:
             own_rules = [rule for rule in self._rules if folded(rule.collection) == folded(migration.collection)]
             self._rules.extend(renamed_rules(own_rules, migration.change))
         lapse_check = LapseCheck(migration, self._rules)
-        targets: set[str] = set()
         with closing(Backlog(self._overlay)) as backlog:
-            backlog.fill(migration.collection, record.last, keep_alive)
+            backlog.fill(migration.collection, record.last, lambda: None)
             report = MigrationReport(migration.name, migration.collection, backlog.count)
             while keys := backlog.peek(limits.MIGRATION_STEP_DOCUMENTS, self._database.backend.batch_size_bytes):
                 with next_transaction():  # This ends a cancelled call.
@@ -114,7 +110,6 @@ class DryRun:
                 entries = RehearsedEntries(state_workspace, freezer)
                 with forbid_memory(migration.change):
                     for key in keys:
-                        keep_alive()
                         workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
                         function = bind(migration.change, workspace, has_step, entries)
                         try:
@@ -128,20 +123,12 @@ class DryRun:
                             lapse_check.check(workspace)
                             self._keep(workspace, report)
                             has_marks = workspace.has_marks
-                            targets |= targets_of(workspace.moves, migration.collection)
                     entries.save()
                 self._keep(state_workspace, report)
                 backlog.advance(len(keys))
                 report.done_count += len(keys)
                 progress.show(report)
-        self._refuse_lost_rule(migration.collection, targets)
         return report
-
-    def _refuse_lost_rule(self, collection: str, targets: set[str]) -> None:
-        if (error := find_lost_rule(self._database.backend, self._rules, collection, targets)) is not None:
-            with closing(self._overlay.list_entries(collection)) as entries:
-                if next(entries, None) is None:
-                    raise error
 
     def _validate(self, workspace: Workspace) -> None:
         for change in workspace.changes.values():

@@ -23,18 +23,17 @@ from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, takes_step
-from pynori.api.migrations.dry_run import DryRun
 from pynori.api.migrations.exclusion import acquire_alone
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.imported import refuse_imported
 from pynori.api.migrations.lease import Lease, Overtaken
-from pynori.api.migrations.moves import find_lost_rule, pass_numbers_on, targets_of
+from pynori.api.migrations.moves import pass_numbers_on
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
 from pynori.api.migrations.rename_dependants import begin_rename, end_rename
 from pynori.api.migrations.sources import Backlog, Source
 from pynori.api.migrations.state import Entries
-from pynori.api.migrations.step import bind
+from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
 from pynori.api.migrations.unique_fields import LapseCheck, known_rules
 from pynori.api.migrations.variables import forbid_memory
@@ -50,6 +49,16 @@ from pynori.runtime.time.clock import SystemClock, wire_time
 
 _STEPS_PER_TRIM: Final = 128  # Small documents change about 40 MB of pages in so many steps.
 _now_ms = SystemClock().monotonic_ms
+
+
+def bind(
+    change: Callable[..., object], workspace: Workspace, has_step: bool, entries: Entries
+) -> Callable[[Document], object]:
+    """Return a change as a function of the document alone."""
+    if not has_step:
+        return change
+    workspace.freezer = entries.freezer
+    return lambda document: change(document, MigrationStep(workspace, entries))
 
 
 class _Attempt:
@@ -115,8 +124,6 @@ class Runner:
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
-        self._leaves_documents = False  # It is known that some stay in the collection.
-        self._safe_targets: set[str] = set()  # the collections that are known to have its rules
         self._lease = Lease(self._database, migration, order)
         self._source = Source(self._database, skips_conflicts=documents is not None)
         self._step_count_max = limits.MIGRATION_STEP_DOCUMENTS
@@ -261,7 +268,6 @@ class Runner:
     def _commit_attempt(self, backlog: Backlog, attempt: _Attempt, precedence_id: str) -> None:
         workspace = attempt.workspace
         self._lapse_check.check(workspace)
-        self._refuse_lost_rule(attempt)
         pass_numbers_on(self._database.backend, workspace.moves)
         transaction = workspace.to_transaction()
         if not self._is_supervised:
@@ -271,20 +277,6 @@ class Runner:
         self._commit(transaction, backlog, attempt.keys, workspace.changed_count, marks=marks)
         self.report.created_count += workspace.created_count
         self.report.deleted_count += workspace.deleted_count
-
-    def _refuse_lost_rule(self, attempt: _Attempt) -> None:
-        """Before the first move away from a rule, learn from a dry run whether all documents would go (`moves.py`)."""
-        if self._leaves_documents or any(map(attempt.workspace.is_in_collection, attempt.keys)):
-            self._leaves_documents = True
-            return
-        database = self._database
-        collection = self._migration.collection
-        targets = targets_of(attempt.workspace.moves, collection) - self._safe_targets
-        if targets and find_lost_rule(database.backend, known_rules(database), collection, targets) is not None:
-            with closing(DryRun(database)) as dry_run, Progress(False) as progress:
-                dry_run.rehearse(self._migration, self._lease.record, progress, self._lease.renew_if_due)
-            self._leaves_documents = True
-        self._safe_targets |= targets
 
     def _commit(
         self,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 from uuid import UUID
 
@@ -205,16 +205,6 @@ class MigrationStep:
             copy = self._copy_of(self._workspace.source.generate_id(id))
             if copy.document is None:
                 return copy
-
-
-def bind(
-    change: Callable[..., object], workspace: Workspace, has_step: bool, entries: Entries
-) -> Callable[[Document], object]:
-    """Return a change as a function of the document alone."""
-    if not has_step:
-        return change
-    workspace.freezer = entries.freezer
-    return lambda document: change(document, MigrationStep(workspace, entries))
 
 
 def _has_other_spelling(copy: Copy, id: str) -> bool:

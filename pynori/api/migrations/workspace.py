@@ -125,11 +125,6 @@ class Workspace:
         self.stored[key] = stored
         return stored
 
-    def is_in_collection(self, key: str) -> bool:
-        """Return whether the earlier visits have left a document in the migrated collection."""
-        stored = self.read(key)
-        return stored is not None and folded(stored.collection) == self._collection
-
     def write_mark(self, id: str, body: bytes | None) -> None:
         """Store or delete an entry of the state, which must have been read."""
         self.changes[id] = Change(id, MIGRATIONS, body, was_deleted=body is None)

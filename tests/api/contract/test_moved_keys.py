@@ -6,7 +6,7 @@ from uuid import UUID
 import pydantic
 import pytest
 
-from pynori import Migration, limits
+from pynori import Migration
 from pynori.errors import AlreadyExists, DocumentDoesNotFit, DuplicateValue, InvalidArgument
 
 FIXED_KEYS = [(int, 5), (int | None, 5), (UUID, UUID(int=5))]
@@ -127,10 +127,9 @@ def test_a_table_of_moved_documents_is_not_stored_under_their_former_keys(db, id
     assert db.collection(kind, "Copies").put_many(table) == [f"copies/{key}"]
 
 
-def move_to_bills(is_moved=lambda document: True):
+def move_to_bills():
     def move(document, step):
-        if is_moved(document):
-            step.move(document.id, document.id.replace("orders/", "bills/"), collection="Bills")
+        step.move(document.id, document.id.replace("orders/", "bills/"), collection="Bills")
 
     return [Migration("to bills", "Orders", move)]
 
@@ -147,30 +146,10 @@ def test_a_move_does_not_give_out_the_number_of_a_deleted_document_again(db):
     assert bill.id > 3 and len(bills) == 3
 
 
-@pytest.mark.parametrize("is_dry", [False, True])
-def test_a_move_of_all_documents_does_not_leave_their_rules_behind(db, monkeypatch, is_dry):
-    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 2)
+def test_a_moved_document_is_under_the_rules_of_its_target(db):
     orders = db.collection("Orders", unique=["n"])
-    orders.put_many([{"n": n} for n in range(5)])
-    orders.set_schema({"required": ["n"]})
-    with pytest.raises(InvalidArgument, match="unique= of 'Bills'"):
-        db.migrate(move_to_bills(), dry_run=is_dry)
-    bills = db.collection("Bills", unique=["n"])
-    with pytest.raises(InvalidArgument, match="set_schema"):
-        db.migrate(move_to_bills(), dry_run=is_dry)
-    assert (len(orders), len(bills)) == (5, 0)
-    bills.set_schema({"required": ["n"]})
-    db.migrate(move_to_bills())
-    assert (len(orders), len(bills)) == (0, 5)
+    orders.put_many([{"n": n, "total": 9} for n in range(3)], id="n")
+    bills = db.collection("Bills", unique=["total"])
     with pytest.raises(DuplicateValue):
-        db.collection("Bills").put({"n": 1})
-
-
-@pytest.mark.parametrize("kept_number", [0, 4])
-def test_an_archive_needs_no_rules(db, monkeypatch, kept_number):
-    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 2)
-    orders = db.collection("Orders", unique=["n"])
-    orders.put_many([{"n": n} for n in range(5)], id="n")
-    orders.set_schema({"required": ["n"]})
-    db.migrate(move_to_bills(lambda order: order["n"] != kept_number))
-    assert (list(orders), len(db.collection("Bills"))) == ([{"n": kept_number}], 4)
+        db.migrate(move_to_bills())
+    assert (len(orders), len(bills)) == (3, 0)
