@@ -65,7 +65,7 @@ class ObjectModel(Model[T]):
                     f"got {getattr(kind, '__name__', kind)}"
                 )
             self._load, self._dump = loaders.loader_of(kind), dumpers.dumper_of(kind)
-            self._form = loaders.current_form_of(kind)
+            self._form = loaders.merged_form_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
         self.provisional_shapes = [shape for shape in shapes_within(kind) if shape.is_provisional]
@@ -212,7 +212,8 @@ class ObjectModel(Model[T]):
         return any(shapes.is_a(kind, Set) for kind in shapes.types_within(self.kind))
 
     def _text_of(self, value: Any) -> bytes:
-        return object_text(value, self._dump, type(value) is self._self_serializing_class)
+        text = object_text(value, self._dump, type(value) is self._self_serializing_class)
+        return self._form.of_text(text) if self._form.has_nested_aliases else text
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
         members = members_of(self._form.of_text(stored.json))
@@ -320,7 +321,7 @@ class ObjectModel(Model[T]):
 
     def dump(self, value: Any) -> Members:
         self._require_good_aliases()
-        return members_of(object_text(value, self._dump, type(value) is self._self_serializing_class))
+        return members_of(self._text_of(value))
 
     def members(self, value: Any) -> Members:
         """Return the properties to store, after checking that they are read back as the value. Raises

@@ -340,3 +340,58 @@ def test_an_item_that_is_appended_within_a_dataclass_keeps_its_aliased_values(db
     wholes.put({"part": {"subItems": [{"hitCount": 1}]}}, id=1)
     wholes.update(1, {"part.sub_items": wholes.fields.part.sub_items.appending({name: 9})})
     assert [item.hit_count for item in wholes[1].part.sub_items] == [1, 9]
+
+
+def set_first_count(page):
+    (page.part[0] if isinstance(page.part[0], dict) else vars(page.part[0]))["hit_count"] = 5
+
+
+def set_in_session(db, pages):
+    with db.session() as session:
+        set_first_count(session.get(pages, 1))
+        session.save()
+
+
+ITEM_WRITES = {"function": lambda db, pages: pages.update(1, set_first_count), "session": set_in_session}
+
+
+@pytest.mark.parametrize("write", ITEM_WRITES.values(), ids=ITEM_WRITES)
+@pytest.mark.parametrize("name", ["hit_count", "hitCount"])
+@pytest.mark.parametrize("kind", NESTED_KINDS)
+def test_an_update_keeps_the_unknown_properties_of_aliased_items(db, kind, name, write):
+    db.collection("Pages").put({"part": [{name: 1, "note": "a"}, {name: 2, "note": "b"}]}, id=1)
+    write(db, db.collection(camel_model(list[kind])))
+    items = db.get("pages/1")["part"]
+    assert [(item["hitCount"], item["note"]) for item in items] == [(5, "a"), (2, "b")]
+
+
+@pytest.mark.parametrize("name", ["hit_count", "hitCount"])
+@pytest.mark.parametrize("kind", NESTED_KINDS)
+def test_an_update_by_path_keeps_the_unknown_properties_of_an_aliased_object(db, kind, name):
+    db.collection("Pages").put({"part": {name: 1, "note": "a"}}, id=1)
+    db.collection(camel_model(kind)).update(1, {"part.hit_count": 5})
+    assert db.get("pages/1")["part"].items() >= {("hitCount", 5), ("note", "a")}
+
+
+@dataclass
+class Base:
+    hit_count: int = 0
+
+
+@dataclass
+class Linked(Base):
+    top_link: str = ""
+
+
+@pytest.mark.parametrize("write", ITEM_WRITES.values(), ids=ITEM_WRITES)
+@pytest.mark.parametrize("names", [("hit_count", "top_link"), ("hitCount", "topLink")])
+def test_a_marked_subclass_within_a_model_has_the_aliases_too(db, names, write):
+    count, link = names
+    items = [{count: 1, "note": "a"}, {"@class": "Linked", count: 2, link: "x", "note": "b"}]
+    db.collection("Pages").put({"part": items}, id=1)
+    pages = db.collection(camel_model(list[Base]))
+    write(db, pages)
+    assert pages[1].part == [Base(5), Linked(2, "x")]
+    assert [item["note"] for item in db.get("pages/1")["part"]] == ["a", "b"]
+    pages.put({"part": items}, id=2)
+    assert pages[2].part == pages.update(1, part=items).part == [Base(1), Linked(2, "x")]

@@ -79,6 +79,7 @@ class CurrentForm:
         self.has_several_names = bool(renamed)
         names = {name for field in renamed for name in field.other_names}
         self._signs = list(map(_sign_of, names))
+        self._find_other_name = re.compile(b"|".join(map(re.escape, sorted(self._signs))) or b"(?!)").search
         self._sign_groups = [list(map(_sign_of, (field.name, *field.other_names))) for field in renamed]
         self._refuses_hidden = False
         self._family_finding: tuple[object, bool] = (None, True)  # `shapes.generation`, and `_may_be_renamed` for it
@@ -93,7 +94,9 @@ class CurrentForm:
 
     def check(self, text: bytes) -> None:
         """Raise TwoValues if one name of a field hides a different value under another."""
-        has_both_names = any(sum(sign in text for sign in signs) > 1 for signs in self._sign_groups)
+        has_both_names = self._find_other_name(text) is not None and any(
+            sum(sign in text for sign in signs) > 1 for signs in self._sign_groups
+        )
         if has_both_names or (_MARK_SIGN in text and self._may_be_renamed()):
             strict = copy(self)
             strict._refuses_hidden = True
@@ -183,7 +186,7 @@ class CurrentForm:
         for field in shape.fields:
             # A serializer may write any names, and its validator expects those.
             keeps_names = field.is_custom and self._reader != "documents" and not self._refuses_hidden
-            if field.name in members and not keeps_names:
+            if field.name in members and not keeps_names and _may_hold_classes(shape, field.attribute):
                 members[field.name] = self._convert_value(field.kind, members[field.name], model)
         return members
 
@@ -243,6 +246,12 @@ def _reaches_several_names(kind: Any) -> bool:
     except Exception:  # A subclass that no document uses may be invalid in any way.
         return True
     return False
+
+
+@lru_cache(16 * shapes.CLASSES_CACHED)
+def _may_hold_classes(shape: Shape, attribute: str) -> bool:
+    """Return whether the annotation of a field names a class with fields. Other values have nothing to convert."""
+    return shape.is_provisional or any(shapes_within(shape.by_attribute[attribute].kind))
 
 
 def _is_converted_for_reads(shape: Shape) -> bool:

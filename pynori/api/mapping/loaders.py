@@ -81,6 +81,15 @@ def _converting(form: CurrentForm, load: Loader) -> Loader:
     return lambda text: load(form.of_text(text))
 
 
+def merged_form_of(kind: Any) -> CurrentForm:
+    """As `current_form_of`, with the aliases that pydantic writes for the classes within a model.
+
+    A merge needs one name for each field, in what is stored and in what is dumped.
+    """
+    form = current_form_of(kind)
+    return CurrentForm(kind, _fits, "pydantic") if form.has_nested_aliases else form
+
+
 def current_form_of(kind: Any) -> CurrentForm:
     """Return what gives the fields in a kind's JSON their current names. Raises TypeError if those are ambiguous."""
     return CurrentForm(kind, _fits)

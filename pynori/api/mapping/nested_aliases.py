@@ -25,6 +25,23 @@ def _aliases_in(model: Shape) -> dict[type, dict[str, Aliases]]:
     return aliases_within(model.of)
 
 
+def _aliases_of(shape: Shape, model: Shape) -> dict[str, Aliases]:
+    """Return the aliases of a class inside a model. pydantic does not know a subclass, which only its mark names.
+
+    That has the aliases of its base. Its own fields keep their attributes, and are also read by the model's generator.
+    """
+    known = _aliases_in(model)
+    base = next((base for base in shape.of.__mro__ if base in known), None)
+    if base is None or base is shape.of:
+        return known.get(shape.of, {})
+    own = {
+        field.attribute: Aliases(field.attribute, [field.attribute, *with_derived_names(model.of, field.read_names)])
+        for field in shape.fields
+        if field.attribute not in base.__dataclass_fields__
+    }
+    return own | known[base]
+
+
 def has_nested_aliases(shape: Shape) -> bool:
     """Return whether a class is a pydantic model that holds a dataclass or a TypedDict with aliases."""
     return shape.library == "pydantic" and any(_aliases_in(shape).values())
@@ -33,7 +50,7 @@ def has_nested_aliases(shape: Shape) -> bool:
 @lru_cache(CLASSES_CACHED)
 def shape_in_model(shape: Shape, model: Shape, reader: Reader) -> Shape:
     """Return the shape of a class inside a model. The name of each field is the one that `reader` needs."""
-    aliases = _aliases_in(model).get(shape.of)
+    aliases = _aliases_of(shape, model)
     if not aliases:
         return shape
     names = {attribute: _names_of(attribute, alias) for attribute, alias in aliases.items()}
