@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from pynori.cli.files import DIRECTORY, environments, using, write_lines
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.terminal import say, show
+from pynori.errors import PynoriError
 from pynori.runtime.files import filesystem
 from pynori.security.keys import Key
 
@@ -30,6 +31,8 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 def command(directory: Path, out: Path) -> None:
     """Recover every document whose pages are intact, without writing to DIRECTORY.
 
+    The file also has the unique rules, declared indexes and schemas, as an export does.
+
     \b
     pynori salvage ./pynori-data/Databases/shop --out shop.jsonl
     pynori import shop.jsonl --database shop2 --create
@@ -43,7 +46,7 @@ def command(directory: Path, out: Path) -> None:
 
     \b
     An encrypted database needs --output-key-file or --in-the-clear.
-    Exit codes: 0 nothing is lost, 8 documents are lost, 1 the files cannot be read.
+    Exit codes: 0 nothing is lost, 8 documents or rules are lost, 1 the files cannot be read.
     """
     found = environments(directory)
     into_folder = filesystem.is_dir(out) or len(found) != 1 or found[0] != directory
@@ -77,7 +80,7 @@ def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
             if judgement == "conflict":
                 lines.append(f"document {id}, etag {etag}, is one of several versions in conflict")
         lines += salvage_doubts(wreck)
-        documents = (json for _, _, json, _ in wreck.documents())
+        documents = with_stored_rules(environment, (json for _, _, json, _ in wreck.documents()), losses)
         carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck))), key) - count
         old_versions = (json for _, _, json, _ in wreck.documents(outdated=True))
         outdated = write(beside(target, "outdated.jsonl"), old_versions, key)
@@ -94,6 +97,28 @@ def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
     parts += [f"{values} values of the cluster state in a separate file"] if values else []
     say(f"{environment}: " + ", ".join(parts) + ("" if losses or lines else "; nothing is lost"))
     return not losses and not lines
+
+
+def with_stored_rules(environment: Path, documents: Iterator[bytes], losses: list[str]) -> Iterator[bytes]:
+    """Return the documents of a folder with its rules, as an export has them. If that fails, add to `losses`."""
+    from pynori.cli.export_rules import SourceRules
+    from pynori.documents.export.rules import CarriedRules, History, with_member
+    from pynori.embed.folder_record import read_record
+    from pynori.importer.contents import with_ttl
+
+    first = next(documents, b"")
+    try:
+        record = read_record(environment, "", key_of(environment))
+        if not record.has_all_rules:
+            losses.append("the unique rules of an earlier release may be lost, since their indexes are damaged")
+        if SourceRules(record.fields, has_static_indexes=False).has_expiration:
+            first = with_ttl(first)
+            documents = map(with_ttl, documents)
+        if rules := CarriedRules.of_record(record.fields, "", History()):
+            first = with_member(first, rules)
+    except PynoriError as error:
+        losses.append(f"the unique rules, declared indexes and schemas are lost: {error}")
+    return chain([first] if first else [], documents)
 
 
 def beside(target: Path, ending: str) -> Path:

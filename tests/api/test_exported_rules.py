@@ -315,3 +315,18 @@ def test_the_refusal_of_a_dump_names_both_spellings_of_an_id(tmp_path, monkeypat
     assert "'links/AB'" in message and "'links/aB'" in message
     with pynori.open("x") as db:
         assert db.get("links/aB") == {"from": "x"}
+
+
+def test_a_salvage_carries_the_rules(place):
+    run("salvage", "source", "--out", "rescued.jsonl")
+    run("import", "rescued.jsonl", *place.options)
+    assert_enforced(place.address)
+
+
+def test_a_salvage_reports_rules_that_it_cannot_read(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    fill("source")
+    Path("source/configuration.json").write_text("{")
+    result = CliRunner().invoke(cli, ["salvage", "source", "--out", "rescued.jsonl"])
+    assert result.exit_code == 8 and "schemas are lost" in Path("rescued.jsonl.lost.txt").read_text()
+    assert "ada" in Path("rescued.jsonl").read_text()
