@@ -194,6 +194,21 @@ def test_the_output_of_an_index_is_neither_dropped_nor_renamed(memory):
             call()
 
 
+@pytest.mark.parametrize(
+    "source",
+    [
+        'const PARTS = "Parts"; map("Orders", order => ({ n: load(order.part, PARTS).n }))',
+        'from p in docs where MetadataFor(p)["@collection"] == "parts" select new { p.n }',
+    ],
+)
+def test_an_index_that_has_the_name_in_any_string_refuses_a_rename(memory, source):
+    parts = fill(memory)
+    memory.put_index("Labels", 'from order in docs.Orders select new { kind = "Parts" }')
+    memory.put_index("Numbers", source)
+    with pytest.raises(InvalidArgument, match=r"because the index 'Numbers' reads 'Parts'\."):
+        parts.rename("Items")
+
+
 def test_etl_tasks_and_sinks_refuse_a_rename(server):
     record = {
         "DatabaseName": "depended",

@@ -6,6 +6,7 @@ so those that only read it go on, and see the deletions. One that writes the col
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
@@ -22,6 +23,7 @@ from pynori.rql.tested_paths import split_note
 from pynori.text.filters import lower
 
 ALL_DOCUMENTS: Final = "@all_docs"  # in place of a collection
+_LOAD: Final = re.compile(r"\bload(Path|Document)?\b", re.IGNORECASE)
 
 
 class Language(Enum):
@@ -41,6 +43,18 @@ class Dependant(NamedTuple):
     source: str = ""  # the part of the definition that names fields
     language: Language = Language.SCRIPT
     tested_paths: Sequence[Path] = ()  # the fields that the workers of a subscription test
+
+    @property
+    def may_meet_any(self) -> bool:
+        """Whether it may see the documents of any collection, as it does if it loads them by their ids."""
+        may_load = self.language is not Language.SCHEMA and _LOAD.search(self.source) is not None
+        return may_load or ALL_DOCUMENTS in map(lower, (*self.reads, *self.writes))
+
+    def names(self, collection: str) -> bool:
+        """Return whether it reads a collection, or could choose that by a string which it has, such as a constant."""
+        name = lower(collection)
+        has_string = any(f"{quote}{name}{quote}" in lower(self.source) for quote in "\"'`")
+        return name in map(lower, self.reads) or (has_string and self.may_meet_any)
 
 
 def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:
@@ -63,7 +77,7 @@ def refuse_dependants(order: Order, indexes: Iterable[Index], others: Iterable[D
     for dependant in (*list_index_dependants(indexes, order.collection), *others):
         written = set(map(lower, dependant.writes))
         reasons += [f"{dependant.title} writes '{name}'" for name in order.names if lower(name) in written]
-        if order.new_name is not None and lower(order.collection) in map(lower, dependant.reads):
+        if order.new_name is not None and dependant.names(order.collection):
             reasons.append(f"{dependant.title} reads '{order.collection}'")
     if reasons:
         listed = ", and ".join(dict.fromkeys(reasons))

@@ -23,12 +23,11 @@ from pynori.documents.classes import FieldRename
 from pynori.documents.unique_rules import Path
 from pynori.errors import MissedRename
 from pynori.parts import schemas
-from pynori.parts.collections.dependants import ALL_DOCUMENTS, Dependant, Language
+from pynori.parts.collections.dependants import Dependant, Language
 from pynori.rql import ast
 from pynori.rql.parser import parse
 from pynori.text.filters import lower
 
-_LOAD: Final = re.compile(r"\bload(Path|Document)?\b", re.IGNORECASE)
 _NAMING_KEYWORDS: Final = ("properties", "required", "dependentRequired", "dependentSchemas", "dependencies")
 _NESTING_KEYWORDS: Final = ("properties", "$defs", "definitions")
 
@@ -55,10 +54,7 @@ def refuse_missed_rename(rename: FieldRename, dependants: Iterable[Dependant]) -
 
 
 def _may_use(dependant: Dependant, collection: str) -> bool:
-    """What loads documents by their ids may meet those of any collection."""
-    names = set(map(lower, (*dependant.reads, *dependant.writes)))
-    may_load = dependant.language is not Language.SCHEMA and _LOAD.search(dependant.source) is not None
-    return may_load or lower(collection) in names or ALL_DOCUMENTS in names
+    return dependant.may_meet_any or lower(collection) in map(lower, (*dependant.reads, *dependant.writes))
 
 
 def _would_miss(dependant: Dependant, rename: FieldRename) -> bool:
