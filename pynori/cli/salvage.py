@@ -31,7 +31,7 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 def command(directory: Path, out: Path) -> None:
     """Recover every document whose pages are intact, without writing to DIRECTORY.
 
-    The file also has the unique rules, declared indexes and schemas, as an export does.
+    The file also has the unique rules, declared indexes, schemas and generated numbers, as an export does.
 
     \b
     pynori salvage ./pynori-data/Databases/shop --out shop.jsonl
@@ -80,7 +80,8 @@ def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
             if judgement == "conflict":
                 lines.append(f"document {id}, etag {etag}, is one of several versions in conflict")
         lines += salvage_doubts(wreck)
-        documents = with_stored_rules(environment, (json for _, _, json, _ in wreck.documents()), losses)
+        documents: Iterator[bytes] = (json for _, _, json, _ in wreck.documents())
+        documents = with_stored_rules(environment, documents, wreck.positions(), losses)
         carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck))), key) - count
         old_versions = (json for _, _, json, _ in wreck.documents(outdated=True))
         outdated = write(beside(target, "outdated.jsonl"), old_versions, key)
@@ -99,9 +100,12 @@ def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
     return not losses and not lines
 
 
-def with_stored_rules(environment: Path, documents: Iterator[bytes], losses: list[str]) -> Iterator[bytes]:
-    """Return the documents of a folder with its rules, as an export has them. If that fails, add to `losses`."""
+def with_stored_rules(
+    environment: Path, documents: Iterator[bytes], positions: Iterable[tuple[str, int]], losses: list[str]
+) -> Iterator[bytes]:
+    """Return the documents of a folder with its rules and numbers, as in an export. If that fails, add to `losses`."""
     from pynori.cli.export_rules import SourceRules
+    from pynori.documents.export.numbers import numbers_among
     from pynori.documents.export.rules import CarriedRules, History, with_member
     from pynori.embed.folder_record import read_record
     from pynori.importer.contents import with_ttl
@@ -111,10 +115,12 @@ def with_stored_rules(environment: Path, documents: Iterator[bytes], losses: lis
         record = read_record(environment, "", key_of(environment))
         if not record.has_all_rules:
             losses.append("the unique rules of an earlier release may be lost, since their indexes are damaged")
+        if record.unfinished_ids:
+            losses.append("a rename or a drop of a collection was half done. Repeat it after the import.")
         if SourceRules(record.fields, has_static_indexes=False).has_expiration:
             first = with_ttl(first)
             documents = map(with_ttl, documents)
-        if rules := CarriedRules.of_record(record.fields, "", History()):
+        if rules := CarriedRules.of_record(record.fields, "", History(numbers=numbers_among(positions))):
             first = with_member(first, rules)
     except PynoriError as error:
         losses.append(f"the unique rules, declared indexes and schemas are lost: {error}")

@@ -330,3 +330,15 @@ def test_a_salvage_reports_rules_that_it_cannot_read(tmp_path, monkeypatch):
     result = CliRunner().invoke(cli, ["salvage", "source", "--out", "rescued.jsonl"])
     assert result.exit_code == 8 and "schemas are lost" in Path("rescued.jsonl.lost.txt").read_text()
     assert "ada" in Path("rescued.jsonl").read_text()
+
+
+def test_a_salvage_does_not_give_out_the_number_of_a_deleted_document_again(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pynori.open("source") as db:
+        ids = db.collection("Users").put_many([{}, {}])
+        db.delete(ids[1])
+    run("salvage", "source", "--out", "rescued.jsonl")
+    run("import", "rescued.jsonl", "--folder", "target", "--create")
+    with pynori.open("target") as db:
+        assert db.collection("Users").put({}) not in ids
+    assert not Path("rescued.jsonl.state.jsonl").exists()

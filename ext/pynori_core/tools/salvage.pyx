@@ -35,7 +35,9 @@ from pynori_core.trees cimport (
 
 ROWS, SETS, IDS = b"items", b"items.sets", b"items.id"
 # Catalog indexes in an environment that began as a database; for when the catalog is lost.
-FIRST_TREES = {0: ROWS, 1: SETS, 2: IDS, 3: b"collections", 4: b"database"}
+DATABASE = b"database"
+FIRST_TREES = {0: ROWS, 1: SETS, 2: IDS, 3: b"collections", 4: DATABASE}
+POSITIONS = b"position/"          # begins the keys of named numbers in the tree DATABASE
 CATALOG_PAGES_MAX = 1024
 LOST_LINES_MAX = 100_000           # of one kind in the list of losses
 
@@ -159,6 +161,8 @@ cdef class Salvage:
             elif name == IDS:
                 self.survey_index(content, position)
             elif name is not None and name not in FIRST_TREES.values():
+                self.survey_value(name, txn_id, content, position)
+            elif name == DATABASE and is_position(leaf_entry(<const uint8_t*><const char*>content, position)):
                 self.survey_value(name, txn_id, content, position)
         return 0
 
@@ -409,7 +413,14 @@ cdef class Salvage:
     def state(self):
         """(tree, key, value) of what is left in trees that are no part of a database."""
         for (name, key), (_, value) in sorted(self.values.items()):
-            yield name.decode("utf-8", "replace"), key, value
+            if name != DATABASE:
+                yield name.decode("utf-8", "replace"), key, value
+
+    def positions(self):
+        """(name, number) of the positions that are left, such as those of generated ids."""
+        for (name, key), (_, value) in sorted(self.values.items()):
+            if name == DATABASE and len(value) == sizeof(uint64_t):
+                yield key.removeprefix(POSITIONS).decode("utf-8", "replace"), int.from_bytes(value, "little")
 
     def losses(self):
         """What is lost, as lines of text: pages, journal records, rows, ids."""
@@ -435,6 +446,11 @@ cdef class Salvage:
             yield f"{what} {key.decode('utf-8', 'replace')}, etag {etag}, is lost"
         if len(lost) > LOST_LINES_MAX:
             yield f"and {len(lost) - LOST_LINES_MAX} more"
+
+
+cdef bint is_position(const LeafEntry* entry) except -1:
+    cdef bytes key = leaf_key(entry)[:entry.key_size]
+    return key.startswith(POSITIONS)
 
 
 cdef bytes document_json(const Item* item):

@@ -49,6 +49,12 @@ def numbers_in(snapshot: DocumentSnapshot, collection: str) -> dict[str, int]:
     return {tag: number} if number else {}
 
 
+def numbers_among(positions: Iterable[tuple[str, int]]) -> dict[str, int]:
+    """Return the numbers by tag among all positions of a database."""
+    own = ((name, number) for name, number in positions if name.startswith(POSITION_PREFIX))
+    return {lower(name.removeprefix(POSITION_PREFIX)): number for name, number in own}
+
+
 def _number_in_document(snapshot: DocumentSnapshot, tag: str) -> int:
     id = ID_PREFIX + tag
     if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
