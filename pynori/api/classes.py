@@ -59,6 +59,7 @@ class Classes:
         self._searches = searches
         self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
         self._unmarked_models: LruCache[tuple[str, Model[Any]], UnmarkedModel[Any]] = LruCache(NAMES_CACHED)
+        self._stored_bases: dict[str, type] = {}  # by collection, the `base=` that the catalog has had since its call
         self.homes = Homes(self._has_documents)
 
     @property
@@ -87,6 +88,8 @@ class Classes:
                 other.reset(other.declared_base)
             self._models.put((folded(collection), model), placed)
         placed.declare(is_named=bool(name), subclasses=declared)
+        if base is not None:
+            self._stored_bases.pop(folded(collection), None)
         if base is not None and base is not placed.declared_base:
             for other in self._models_of(collection):
                 other.reset(base if _is_related(other, base) else None)
@@ -135,14 +138,25 @@ class Classes:
             for rule in entry.rules:
                 rule_as_read(model.kind, rule, entry.classes)
         record = entry.classes
+        self._drop_replaced_base(model, record)
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
         if not model.is_migrating:
             self._refuse_unread_names(model, model.name, record)
         record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
+        if model.declared_base is not None and _has_base(record, model.declared_base):
+            self._stored_bases[folded(model.name)] = model.declared_base
         for other in self._models_of(model.name):
             record = _with_marks(record, other.companions)
         return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
+
+    def _drop_replaced_base(self, model: CollectionModel[Any], record: ClassRecord) -> None:
+        """A `base=` is stored once. If a rename or another program has replaced it since, the documents are theirs."""
+        base = self._stored_bases.get(folded(model.name))
+        if base is not None and record.bases and not _has_base(record, base):
+            for other in (model, *self._models_of(model.name)):
+                if other.declared_base is base:
+                    other.reset(None)
 
     def _refuse_unread_names(self, model: Model[Any], collection: str, record: ClassRecord) -> None:
         for unread in find_unread_names(_fields_of(model, record), record):
@@ -266,6 +280,10 @@ def _fields_of(model: Model[Any], record: ClassRecord) -> list[ClassField]:
             record = _with_declared_base(record, model.declared_base)
         owns_unmarked = find_unmarked(model, model.name, record, model.declared_base is not None).is_readable
     return fields_within(model.kind, owns_unmarked, frozenset(former.path for former in record.former_names))
+
+
+def _has_base(record: ClassRecord, base: type) -> bool:
+    return is_among(model_of(base).shapes[0], record.base_names)
 
 
 def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:

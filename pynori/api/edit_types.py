@@ -69,7 +69,7 @@ def type_of(model: Model[Any]) -> Tree:
 
 
 def type_of_fields(model: Model[Any], attributes: Container[str]) -> Tree:
-    """Return a type with only some fields of a class, whose constraints it ignores. Raises NeedsClient.
+    """Return a type with only some fields of a class. Raises NeedsClient.
 
     The caller must know that no code of the class changes these fields. A document of this type may be invalid.
     """
@@ -79,9 +79,7 @@ def type_of_fields(model: Model[Any], attributes: Container[str]) -> Tree:
     fields = [field for field in shape.fields if field.attribute in attributes]
     if _has_own_layout(shape) or not all(_is_read_by_name(shape, field) for field in fields):
         raise NeedsClient
-    properties = [
-        (field.name, _type(shapes.bare(field.kind), (shape,)), _may_be_missing(shape, field)) for field in fields
-    ]
+    properties = [(field.name, _type(field.kind, (shape,)), _may_be_missing(shape, field)) for field in fields]
     return "class", properties + _absent_names(fields)
 
 

@@ -25,7 +25,7 @@ from enum import Enum, IntEnum, auto
 from functools import cached_property
 from itertools import product
 from pathlib import PurePath
-from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
@@ -35,6 +35,7 @@ from pynori.api.mapping import codec, dumpers, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS, optional_key_type
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.mapping.type_variables import expand
 from pynori.api.models import no_such_field
 from pynori.api.querying.rql import escaped, name_in_rql, name_of_items
 from pynori.api.values import registered, to_json
@@ -666,12 +667,21 @@ def _has_descriptor(shape: Shape, attribute: str) -> bool:
     return inspect.isdatadescriptor(descriptor) and not inspect.ismemberdescriptor(descriptor)
 
 
+def _text_of(kind: Any) -> str:
+    """Return the `repr` of an annotation, and that of what each alias or `NewType` in it stands for."""
+    parts = [kind]
+    for part in parts:
+        arguments = get_args(part)[:1] if get_origin(part) is Annotated else get_args(part)
+        parts += [inner for inner in (expand(part), *arguments) if inner not in parts]
+    return repr(parts)
+
+
 def _reading_of(shape: Shape, attribute: str) -> Reading:
     """Return whether a class may change a field's stored value when it reads it, judging by its validators and
     options.
     """
     field = shape.by_attribute[attribute]
-    annotations = repr(field.kind)
+    annotations = _text_of(field.kind)
     has_code = _has_object_code(shape) or _has_descriptor(shape, attribute)
     is_respelt = field.is_custom
     if shape.library == "msgspec" and shape.of.__struct_config__.array_like:

@@ -169,12 +169,14 @@ def _attribute(holder: Tree, path: FieldPath, step_count: int) -> Tree:
     """Return the tree of one step of a path, with the field's default if that reads as its JSON does."""
     declared_field(path)
     root = shared_root(FieldPath(path.root, path.prefix, path.root))
-    path = reduce(shared_child, (step.attribute for step in path.steps[:step_count]), root)
+    parent = reduce(shared_child, (step.attribute for step in path.steps[: step_count - 1]), root)
+    path = shared_child(parent, path.steps[step_count - 1].attribute)
     field = declared_field(path)
     tree = "attribute", holder, path.steps[-1].name
     if field.default is None:  # A document that lacks a required field does not fit its class, and is undecided.
         return *tree, "null"
-    if not isinstance(fallback := path.fallbacks[-1], list):
+    fallback, *others = path.fallbacks[len(parent.fallbacks) :]  # of each class that has the field
+    if not isinstance(fallback, list) or any(repr(other) != repr(fallback) for other in others):
         return tree
     (default,) = fallback
     kind = shapes.sole(field.kind)
