@@ -10,7 +10,6 @@ import msgspec
 from pynori.api.cells import Path, Row, values_at
 from pynori.api.column_kinds import classes_of, excludes_objects, member_kind
 from pynori.api.document import members_of
-from pynori.api.mapping.nested_aliases import Reader, shape_in_model
 from pynori.api.mapping.origins import is_object
 from pynori.api.mapping.shapes import FieldShape, Shape, is_mapping, options_of, shape_of
 from pynori.errors import InvalidArgument
@@ -19,20 +18,12 @@ from pynori.runtime.reporting.callers import warn_caller
 Names = tuple[str, ...]  # of nested properties, the outermost first
 
 
-def current_names(
-    classes: Iterable[Shape], names: Sequence[str], reader: Reader = "pydantic", model: Shape | None = None
-) -> Names:
-    """Return a path with the stored name of each field, in the place of its attribute or a former name.
-
-    `model` is the pydantic model around the classes, if it gives them aliases, and `reader` chooses among those.
-    """
-    classes = [shape if model is None else shape_in_model(shape, model, reader) for shape in classes]
+def current_names(classes: Iterable[Shape], names: Sequence[str]) -> Names:
+    """Return a path with the stored name of each field, in the place of its attribute or a former name."""
     field = _field_named(classes, names[0]) if names else None
     if field is None:
         return tuple(names)
-    if any(shape.library == "pydantic" for shape in classes):
-        model = shape_of(field.aliasing_model)
-    return field.name, *current_names(filter(None, map(shape_of, options_of(field.kind))), names[1:], reader, model)
+    return field.name, *current_names(filter(None, map(shape_of, options_of(field.kind))), names[1:])
 
 
 def _field_named(classes: Iterable[Shape], name: str) -> FieldShape | None:

@@ -65,7 +65,7 @@ class ObjectModel(Model[T]):
                     f"got {getattr(kind, '__name__', kind)}"
                 )
             self._load, self._dump = loaders.loader_of(kind), dumpers.dumper_of(kind)
-            self._form = loaders.merged_form_of(kind)
+            self._form = loaders.current_form_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
         self.provisional_shapes = [shape for shape in shapes_within(kind) if shape.is_provisional]
@@ -212,8 +212,7 @@ class ObjectModel(Model[T]):
         return any(shapes.is_a(kind, Set) for kind in shapes.types_within(self.kind))
 
     def _text_of(self, value: Any) -> bytes:
-        text = object_text(value, self._dump, type(value) is self._self_serializing_class)
-        return self._form.of_text(text) if self._form.has_nested_aliases else text
+        return object_text(value, self._dump, type(value) is self._self_serializing_class)
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
         members = members_of(self._form.of_text(stored.json))
@@ -471,7 +470,7 @@ _field_loaders: LruCache[int, tuple[FieldShape, loaders.Loader]] = LruCache(shap
 def field_loader(field: FieldShape) -> loaders.Loader:
     """Return the cached function that parses JSON into a value of this field."""
     if (entry := _field_loaders.get(id(field))) is None:
-        entry = field, loaders.loader_of_field(field)
+        entry = field, loaders.loader_of(field.kind)
         _field_loaders.put(id(field), entry)
     return entry[1]
 

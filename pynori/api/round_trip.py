@@ -106,11 +106,6 @@ class RowTarget:
     def _path_of(self, column: str) -> Names:
         """Resolve a column. The keys that this document has come first."""
         path = self._resolve(column)
-        if path[1:] and path[0] in self._fields and self._fields[path[0]].aliasing_model is not None:
-            # The codec stores a nested object under its attributes if it has a mark or a vector.
-            attributes = current_names(self._model.shapes, path, "codec")
-            if text_at(self._shown.get(path[0]), attributes[1:]) is not None:
-                return attributes
         if path == (column,) or column in self._shown:
             return (column,)
         if column.count(".") < 2:

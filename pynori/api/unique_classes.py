@@ -13,7 +13,6 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from pynori.api.column_paths import current_names
 from pynori.api.mapping import codec, dumpers, shapes
 from pynori.api.mapping.relatives import ancestors_of
 from pynori.api.mapping.shapes import FieldShape, Shape
@@ -73,10 +72,7 @@ def describe_field(root: FieldPath, path: FieldPath) -> ClassField:
             is_renewed = own_default is None and Unforeseen.RENEWED in holder.fallbacks
             is_interpreted |= field.converter is not None or (own_default != default and not is_renewed)
     is_interpreted |= Unforeseen.DERIVED in path.fallbacks
-    # Within a pydantic model, a dataclass or a TypedDict may be stored under aliases that the path does not know.
-    aliased_names = current_names(filter(None, map(shapes.shape_of, shapes.options_of(root.kind))), names_of(path))
-    spellings = dict.fromkeys([*map(names_of, path.spellings), aliased_names])
-    other_paths = tuple(names for names in spellings if names != names_of(path))
+    other_paths = tuple(names for names in map(names_of, path.spellings) if names != names_of(path))
     reading = FieldReading(_type_of(path), default, other_paths)
     return ClassField(reading, _may_be_time(path.kind), is_interpreted and not (path.is_id or path.receives_key))
 

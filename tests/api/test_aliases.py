@@ -10,8 +10,8 @@ import pytest
 from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
-from pynori import Formerly, Vector
-from pynori.errors import DocumentDoesNotFit, DuplicateValue, InvalidArgument
+from pynori import Formerly
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 
 @pydantic.dataclasses.dataclass
@@ -77,75 +77,35 @@ def camel_model(kind):
     return pydantic.create_model("Page", part=(kind, ...), __config__=ConfigDict(alias_generator=to_camel))
 
 
-def values_of(page):
-    values = page.part if isinstance(page.part, dict) else vars(page.part)
-    return values["hit_count"], values["page_title"]
+@pydantic.dataclasses.dataclass
+class OnlyPath:
+    hit_count: int = Field(0, validation_alias=AliasPath("stats", "hits"))
 
 
-def set_count(page):
-    (page.part if isinstance(page.part, dict) else vars(page.part))["hit_count"] = 5
-
-
-def write_column(pages, column):
-    pages.put_many(pd.DataFrame([{"id": "pages/1", column: 5}]), id="id", columns=[column])
-
-
-NESTED_KINDS = [Aliased, Generated, Stats, PricedStats, StatsDict]
-NESTED_WRITES = {
-    "attributes": lambda pages: pages.put({"part": {"hit_count": 5, "page_title": "Home"}}, id=1),
-    "object in a dict": lambda pages: pages.put({"part": pages[2].part}, id=1),
-    "assigned object": lambda pages: pages.update(1, part=pages[2].part),
-    "assigned aliases": lambda pages: pages.update(1, part={"hitCount": 5, "pageTitle": "Home"}),
-    "function": lambda pages: pages.update(1, set_count),
-    "path": lambda pages: pages.update(1, {"part.hit_count": 5}),
-    "column of the attribute": lambda pages: write_column(pages, "part.hit_count"),
-    "column of the alias": lambda pages: write_column(pages, "part.hitCount"),
-}
-
-
-@pytest.mark.parametrize("write", NESTED_WRITES.values(), ids=NESTED_WRITES)
-@pytest.mark.parametrize("kind", NESTED_KINDS)
-def test_a_write_does_not_reset_the_aliased_fields_of_a_class_within_a_model(db, kind, write):
-    for key, count in (1, 7), (2, 5):
-        db.collection("Pages").put({"part": {"hitCount": count, "pageTitle": "Home"}}, id=key)
-    pages = db.collection(camel_model(kind))
-    write(pages)
-    assert values_of(pages[1]) == (5, "Home")
-    assert db.get("pages/1")["part"].keys() - {"price"} == {"hitCount", "pageTitle"}
+NESTED_KINDS = [Aliased, Generated, Stats, PricedStats, StatsDict, OnlyPath, list[Stats] | None]
 
 
 @pytest.mark.parametrize("kind", NESTED_KINDS)
-def test_a_unique_rule_does_not_miss_the_alias_of_a_class_within_a_model(db, kind):
-    pages = db.collection(camel_model(kind), unique=["part.hit_count"])
-    pages.put_many([{"part": {"hitCount": 1}}, {"part": {"hitCount": 2}}])
-    with pytest.raises(DuplicateValue):
-        pages.put({"part": {"hitCount": 1}})
+def test_a_model_is_refused_if_it_would_miss_the_aliased_values_of_a_class_within_it(memory, kind):
+    with pytest.raises(InvalidArgument, match=r"hit_count has the alias .* within Page.*populate_by_name"):
+        memory.collection(camel_model(kind))
 
 
-@pytest.mark.parametrize("name", ["visit_count", "visitCount"])
-def test_a_dataclass_within_a_model_does_not_read_a_former_name_as_the_default(db, name):
-    db.collection("Pages").put({"part": {name: 7}}, id=1)
-    pages = db.collection(camel_model(Stats))
-    assert pages[1].part == Stats(7)
-    pages.update(1, set_count)
-    assert pages[1].part == Stats(5)
+def test_a_model_in_place_of_such_a_class_reads_both_stored_forms(db):
+    class StatsModel(BaseModel, alias_generator=to_camel, populate_by_name=True):
+        hit_count: int = 0
+
+    db.collection("Pages").put_many([{"part": {"hitCount": 7}}, {"part": {"hit_count": 8}}])
+    pages = db.collection(camel_model(StatsModel))
+    assert [page.part.hit_count for page in pages] == [7, 8]
+    assert pages.where().sum(pages.fields.part.hit_count) == 15
 
 
-def test_a_subclass_within_a_model_keeps_its_aliased_fields(db):
-    detailed = make_dataclass("DetailedStats", [("top_link", str, "")], bases=(Stats,))
-    model = camel_model(list[Stats])
-    pages = db.collection(model)
-    pages.put(model(part=[Stats(1), detailed(2, top_link="a")]), id=1)
-    pages.update(1, lambda page: setattr(page.part[0], "hit_count", 3))
-    assert pages[1].part == [Stats(3), detailed(2, top_link="a")]
-    pages.update(1, lambda page: page.part.pop() and None)
-    assert pages[1].part == [Stats(3)]
-
-
-def test_a_dataclass_within_a_model_does_not_choose_between_its_attribute_and_its_alias(db):
-    db.collection("Pages").put({"part": {"hitCount": 7, "hit_count": 8}}, id=1)
-    with pytest.raises(DocumentDoesNotFit, match="different values"):
-        db.collection(camel_model(Stats)).get(1)
+def test_a_generator_that_changes_no_name_of_a_nested_class_is_harmless(db):
+    point = make_dataclass("Point", [("size", int, 0)])
+    pages = db.collection(camel_model(point))
+    pages.put({"part": {"size": 1}}, id=1)
+    assert pages.update(1, part=point(2)).part == point(2)
 
 
 class Counted(TypedDict):
@@ -293,105 +253,5 @@ def test_a_class_that_defers_its_schema_does_not_read_an_alias_as_the_default(db
 
     db.collection("Pages").put({"hitCount": 7}, id=1)
     assert db.collection(Deferred, "Pages")[1].hit_count == 7
-    books = db.collection(pydantic.create_model("Book", part=(Stats, ...), __config__=config))
-    assert books[books.put({"part": {"hit_count": 7}})].part == Stats(7)
-
-
-@pytest.mark.parametrize("column", ["part.hit_count", "part.hitCount"])
-def test_a_column_does_not_miss_a_nested_object_that_is_stored_under_its_attributes(db, column):
-    embedded = make_dataclass("Embedded", [("hit_count", int), ("vector", Vector[2])])
-    pages = db.collection(camel_model(embedded))
-    pages.put({"part": embedded(1, [1, 2])}, id=1)
-    write_column(pages, column)
-    assert pages[1].part.hit_count == 5
-
-
-def test_an_update_does_not_reset_a_nested_field_with_an_alias_path(db):
-    @pydantic.dataclasses.dataclass
-    class OnlyPath:
-        hit_count: int = Field(0, validation_alias=AliasPath("stats", "hits"))
-
-    @pydantic.dataclasses.dataclass
-    class AlsoPath:
-        hit_count: int = Field(
-            0, serialization_alias="hitCount", validation_alias=AliasChoices("hitCount", AliasPath("stats", "hits"))
-        )
-
-    db.collection("Pages").put({"part": {"stats": {"hits": 3}}}, id=1)
-    pages = db.collection(camel_model(OnlyPath))
-    with pytest.raises(InvalidArgument, match="would be lost"):
-        pages.update(1, part=OnlyPath(stats={"hits": 4}))
-    assert pages[1].part.hit_count == 3
-    assert db.collection(camel_model(AlsoPath)).update(1, part=AlsoPath(hitCount=4)).part.hit_count == 4
-
-
-@dataclass
-class Part:
-    sub_items: list[Stats]
-
-
-class Whole(BaseModel, alias_generator=to_camel):
-    part: Part
-
-
-@pytest.mark.parametrize("name", ["hitCount", "hit_count"])
-def test_an_item_that_is_appended_within_a_dataclass_keeps_its_aliased_values(db, name):
-    wholes = db.collection(Whole)
-    wholes.put({"part": {"subItems": [{"hitCount": 1}]}}, id=1)
-    wholes.update(1, {"part.sub_items": wholes.fields.part.sub_items.appending({name: 9})})
-    assert [item.hit_count for item in wholes[1].part.sub_items] == [1, 9]
-
-
-def set_first_count(page):
-    (page.part[0] if isinstance(page.part[0], dict) else vars(page.part[0]))["hit_count"] = 5
-
-
-def set_in_session(db, pages):
-    with db.session() as session:
-        set_first_count(session.get(pages, 1))
-        session.save()
-
-
-ITEM_WRITES = {"function": lambda db, pages: pages.update(1, set_first_count), "session": set_in_session}
-
-
-@pytest.mark.parametrize("write", ITEM_WRITES.values(), ids=ITEM_WRITES)
-@pytest.mark.parametrize("name", ["hit_count", "hitCount"])
-@pytest.mark.parametrize("kind", NESTED_KINDS)
-def test_an_update_keeps_the_unknown_properties_of_aliased_items(db, kind, name, write):
-    db.collection("Pages").put({"part": [{name: 1, "note": "a"}, {name: 2, "note": "b"}]}, id=1)
-    write(db, db.collection(camel_model(list[kind])))
-    items = db.get("pages/1")["part"]
-    assert [(item["hitCount"], item["note"]) for item in items] == [(5, "a"), (2, "b")]
-
-
-@pytest.mark.parametrize("name", ["hit_count", "hitCount"])
-@pytest.mark.parametrize("kind", NESTED_KINDS)
-def test_an_update_by_path_keeps_the_unknown_properties_of_an_aliased_object(db, kind, name):
-    db.collection("Pages").put({"part": {name: 1, "note": "a"}}, id=1)
-    db.collection(camel_model(kind)).update(1, {"part.hit_count": 5})
-    assert db.get("pages/1")["part"].items() >= {("hitCount", 5), ("note", "a")}
-
-
-@dataclass
-class Base:
-    hit_count: int = 0
-
-
-@dataclass
-class Linked(Base):
-    top_link: str = ""
-
-
-@pytest.mark.parametrize("write", ITEM_WRITES.values(), ids=ITEM_WRITES)
-@pytest.mark.parametrize("names", [("hit_count", "top_link"), ("hitCount", "topLink")])
-def test_a_marked_subclass_within_a_model_has_the_aliases_too(db, names, write):
-    count, link = names
-    items = [{count: 1, "note": "a"}, {"@class": "Linked", count: 2, link: "x", "note": "b"}]
-    db.collection("Pages").put({"part": items}, id=1)
-    pages = db.collection(camel_model(list[Base]))
-    write(db, pages)
-    assert pages[1].part == [Base(5), Linked(2, "x")]
-    assert [item["note"] for item in db.get("pages/1")["part"]] == ["a", "b"]
-    pages.put({"part": items}, id=2)
-    assert pages[2].part == pages.update(1, part=items).part == [Base(1), Linked(2, "x")]
+    with pytest.raises(InvalidArgument, match="has the alias 'hitCount' within Book"):
+        db.collection(pydantic.create_model("Book", part=(Stats, ...), __config__=config))

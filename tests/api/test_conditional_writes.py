@@ -295,31 +295,20 @@ def test_a_missing_key_of_a_typed_mapping_is_none(memory: pynori.Database) -> No
     assert shelves.where(tea != None).claim({tea: -(tea + 1)}) == Shelf({"tea": -2})  # noqa: E711
 
 
-@dataclass
-class Label:
+class Label(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
     long_name: str
 
 
-@pydantic.dataclasses.dataclass(config=pydantic.ConfigDict(alias_generator=to_camel, populate_by_name=True))
-class OwnLabel:
-    long_name: str
-
-
-class Parcel(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
+class Parcel(pydantic.BaseModel):
     label: Label
 
 
-class Letter(pydantic.BaseModel):
-    label: OwnLabel
-
-
-@pytest.mark.parametrize(("kind", "label"), [(Parcel, Label), (Letter, OwnLabel)])
-def test_aliases_of_a_dataclass_within_a_model(memory: pynori.Database, kind: Any, label: Any) -> None:
-    mail = memory.collection(kind)
-    mail.put_many(kind(label=label(name)) for name in "bac")
+def test_aliases_of_a_model_within_a_model(memory: pynori.Database) -> None:
+    mail = memory.collection(Parcel)
+    mail.put_many(Parcel(label=Label(long_name=name)) for name in "bac")
     name = mail.fields.label.long_name
     assert [mail.where(condition).count() for condition in (name == "a", name != "a")] == [1, 2]
-    assert mail.where().order_by(name).claim({name: name + "z"}) == kind(label=label("az"))
+    assert mail.where().order_by(name).claim({name: name + "z"}) == Parcel(label=Label(long_name="az"))
 
 
 def test_names_of_rql_keep_their_meaning_in_dicts(db: pynori.Database) -> None:

@@ -7,7 +7,6 @@ from typing import Any
 
 from pynori.api.document import Members
 from pynori.api.mapping import shapes
-from pynori.api.mapping.nested_aliases import check_nested_aliases
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.errors import InvalidArgument
 
@@ -34,7 +33,6 @@ def check_aliases(kind: Any) -> None:
     for shape in filter(None, map(shape_of, shapes.types_within(kind))):
         if shape.library != "pydantic":
             continue
-        check_nested_aliases(shape)
         config = getattr(shape.of, "model_config", {})
         by_name = config.get("populate_by_name") or config.get("validate_by_name")
         for name, field in shape.of.model_fields.items():

@@ -39,6 +39,21 @@ def aliases_within(owner: Any) -> dict[type, dict[str, Aliases]]:
     return aliases
 
 
+def refuse_nested_aliases(model: type) -> None:
+    """Raise TypeError if a model gives an alias to a field of a dataclass or a TypedDict within it.
+
+    pydantic would use the alias. Updates, tables, indexes and the codec use the attribute, and would miss the value.
+    """
+    for owner, fields in aliases_within(model).items():
+        for attribute, (written, choices) in fields.items():
+            if alias := next((name for name in (written, *choices) if name != attribute), None):
+                raise TypeError(
+                    f"{owner.__name__}.{attribute} has the alias {alias!r} within {model.__name__}, which only a "
+                    f"pydantic model may have there. Make {owner.__name__} a model with the same aliases and "
+                    "populate_by_name=True, which reads all stored documents."
+                )
+
+
 def _nodes_of(schema: dict[str, Any], owner: type) -> Iterator[dict[str, Any]]:
     definitions = {definition["ref"]: definition for definition in schema.get("definitions", ())}
     pending: list[Any] = [schema["schema"] if definitions else schema]

@@ -23,9 +23,9 @@ import msgspec
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import content_of, shapes_within
+from pynori.api.mapping.core_schemas import refuse_nested_aliases
 from pynori.api.mapping.history import split_annotation
 from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
-from pynori.api.mapping.nested_aliases import Reader, has_nested_aliases, shape_in_model
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
@@ -56,25 +56,16 @@ class TwoValues(ValueError):
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
 
-    `fits` says whether an annotation can read some JSON, which decides among the members of a union. `reader` and
-    `model`, the pydantic model around the annotation, decide the names of nested classes (`nested_aliases.py`).
+    `fits` says whether an annotation can read some JSON, which decides among the members of a union.
     """
 
-    def __init__(
-        self, kind: Any, fits: Callable[[Any, bytes], bool], reader: Reader = "documents", model: Shape | None = None
-    ) -> None:
+    def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
         self._kind = kind
         self._fits = fits
-        self._reader = reader
-        self._model = model
         classes = list(shapes_within(kind))
         for shape in classes:
             _validate(shape)
         self.is_needed_to_read = any(map(_is_converted_for_reads, classes))
-        outer_models = list(filter(has_nested_aliases, classes if model is None else [model, *classes]))
-        self.has_nested_aliases = bool(outer_models)
-        spelling = "codec" if reader == "codec" else "pydantic"
-        classes += [shape_in_model(shape, outer, spelling) for outer in outer_models for shape in classes]
         renamed = [field for shape in classes for field in shape.with_several_names]
         self.has_several_names = bool(renamed)
         names = {name for field in renamed for name in field.other_names}
@@ -89,7 +80,7 @@ class CurrentForm:
         if not self._may_differ(text):
             return text
         stored = msgspec.Raw(text)
-        current = self._convert_value(self._kind, stored, self._model)
+        current = self._convert_value(self._kind, stored)
         return text if current is stored else bytes(current)
 
     def check(self, text: bytes) -> None:
@@ -100,7 +91,6 @@ class CurrentForm:
         if has_both_names or (_MARK_SIGN in text and self._may_be_renamed()):
             strict = copy(self)
             strict._refuses_hidden = True
-            strict._reader = "pydantic"
             strict.of_text(text)
 
     def _may_be_renamed(self) -> bool:
@@ -145,33 +135,26 @@ class CurrentForm:
         # The signs lack the names of the classes that only a subclass holds, and a check must not miss those.
         return (self._refuses_hidden and b"{" in text) or max(map(text.find, self._signs)) >= 0
 
-    def _convert_value(self, kind: Any, text: msgspec.Raw, model: Shape | None) -> msgspec.Raw:
+    def _convert_value(self, kind: Any, text: msgspec.Raw) -> msgspec.Raw:
         if not (is_object(text) or is_list(text)) or not self._may_differ(bytes(text)):
             return text
         kind = self._option_for(kind, text)
         if registered(shapes.origin_of(kind)):
             return text
-        shape = shape_of(kind)
-        if shape is not None and shape.library == "pydantic":
-            model = shape
         if (content := content_of(kind)) is not None:
-            return self._convert_value(content, text, model)
+            return self._convert_value(content, text)
         stored: Any = texts_of_items(text) if is_list(text) else members_of(text)
         current = stored
         if is_list(text):
             if shapes.is_sequence(kind):
-                current = [
-                    self._convert_value(shapes.item_of(kind, index), item, model) for index, item in enumerate(stored)
-                ]
-        elif shape is not None:
-            current = self._convert_record(shape, stored, model)
+                current = [self._convert_value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
+        elif (shape := shape_of(kind)) is not None:
+            current = self._convert_record(shape, stored)
         elif shapes.is_mapping(kind):
-            current = {key: self._convert_value(shapes.item_of(kind), item, model) for key, item in stored.items()}
+            current = {key: self._convert_value(shapes.item_of(kind), item) for key, item in stored.items()}
         return text if current == stored else msgspec.Raw(to_json(current))
 
-    def _convert_record(self, shape: Shape, stored: Members, model: Shape | None) -> Members:
-        if model is not None and model is not shape:
-            shape = shape_in_model(shape, model, self._reader)
+    def _convert_record(self, shape: Shape, stored: Members) -> Members:
         if self._refuses_hidden:
             for field in shape.with_several_names:
                 _refuse_hidden_value(shape, field, stored)
@@ -184,10 +167,8 @@ class CurrentForm:
             for name in field.other_names:
                 members.pop(name, None)
         for field in shape.fields:
-            # A serializer may write any names, and its validator expects those.
-            keeps_names = field.is_custom and self._reader != "documents" and not self._refuses_hidden
-            if field.name in members and not keeps_names and _may_hold_classes(shape, field.attribute):
-                members[field.name] = self._convert_value(field.kind, members[field.name], model)
+            if field.name in members and _may_hold_classes(shape, field.attribute):
+                members[field.name] = self._convert_value(field.kind, members[field.name])
         return members
 
     def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:
@@ -239,7 +220,7 @@ def _reaches_several_names(kind: Any) -> bool:
     try:
         while pending:
             family = {shape for base in shapes_within(pending.pop()) for shape in base.family()} - visited
-            if any(shape.with_several_names or has_nested_aliases(shape) for shape in family):
+            if any(shape.with_several_names for shape in family):
                 return True
             visited |= family
             pending += [shape.kind for shape in family]
@@ -307,7 +288,9 @@ def _move(members: Members, source: str, target: str) -> None:
 
 @lru_cache(shapes.CLASSES_CACHED)
 def _validate(shape: Shape) -> None:
-    """Raise TypeError if the former names of a class do not say which field a property belongs to."""
+    """Raise TypeError if the names of a class do not say which field a property belongs to."""
+    if shape.library == "pydantic":
+        refuse_nested_aliases(shape.of)
     for field in shape.fields:
         title = f"{shape.of.__name__}.{field.attribute}"
         if _has_formerly(field.kind):

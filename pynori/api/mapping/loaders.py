@@ -57,37 +57,14 @@ def loader_of(kind: Any) -> Loader:
     kind = unfrozen(kind)
     native = _native_loader(kind)
     by_parts = cache(lambda: _loader_by_parts(kind))  # Built at its first use, since a class may contain itself.
-    form = current_form_of(kind)
-    if native is not None and form.has_nested_aliases:
-        native = _converting(CurrentForm(kind, _fits, "pydantic"), native)
     if native is not None:
         native = keep_seconds(kind, native, lambda text: by_parts()(text))
 
     def load(text: bytes) -> Any:
         return native(text) if native is not None and text.find(CLASS_SUFFIX) < 0 else by_parts()(text)
 
-    return _converting(form, load) if form.is_needed_to_read else load
-
-
-def loader_of_field(field: FieldShape) -> Loader:
-    """Return the loader for the value of a field, which also reads the aliases that its model gives to classes."""
-    load = loader_of(field.kind)
-    if field.aliasing_model is None:
-        return load
-    return _converting(CurrentForm(field.kind, _fits, "codec", shape_of(field.aliasing_model)), load)
-
-
-def _converting(form: CurrentForm, load: Loader) -> Loader:
-    return lambda text: load(form.of_text(text))
-
-
-def merged_form_of(kind: Any) -> CurrentForm:
-    """As `current_form_of`, with the aliases that pydantic writes for the classes within a model.
-
-    A merge needs one name for each field, in what is stored and in what is dumped.
-    """
     form = current_form_of(kind)
-    return CurrentForm(kind, _fits, "pydantic") if form.has_nested_aliases else form
+    return (lambda text: load(form.of_text(text))) if form.is_needed_to_read else load
 
 
 def current_form_of(kind: Any) -> CurrentForm:
@@ -309,8 +286,7 @@ class RecordLoader:
         # The names of the fields of a pydantic model that pydantic's own parser cannot read.
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
         self._unions = {field.name for field in codec_fields if parent and is_guessed(parent, field)}
-        self._loader_of = cache(lambda name: loader_of_field(fields[name]))
-        self._pydantic_form_of = cache(lambda name: CurrentForm(fields[name].kind, _fits, "pydantic", shape))
+        self._loader_of = cache(lambda name: loader_of(fields[name].kind))
         self._has_init_var = any(map(_is_init_var, getattr(shape.of, "__dataclass_fields__", {}).values()))
         let_vectors_compare(shape)
 
@@ -397,8 +373,6 @@ class RecordLoader:
             except MISFITS as error:  # A validator of the model may know this form, and pydantic words the error.
                 if field.name in self._unions and CLASS_SUFFIX in text:
                     doubts.append(f"the classes in `{field.name}` are guessed, since its marks do not fit: {error}")
-        if field is not None and not field.is_custom and self._form.has_nested_aliases:
-            text = self._pydantic_form_of(field.name).of_text(text)
         return decode(text)
 
     def _build_object(self, values: dict[str, Any]) -> Any:

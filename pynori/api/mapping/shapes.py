@@ -59,8 +59,6 @@ class FieldShape(NamedTuple):
     former_names: tuple[str, ...] = ()  # Those of `other_names` that `Formerly` declares.
     # `name` and `other_names`, of which the first that a document has counts. It is empty if only pydantic can tell.
     read_names: tuple[str, ...] = ()
-    # Its pydantic model, if that holds a dataclass or a TypedDict with aliases (`nested_aliases.py`).
-    aliasing_model: type | None = None
 
     @property
     def has_history(self) -> bool:
@@ -234,7 +232,7 @@ def _with_own_aliases(model: Any, fields: list[FieldShape]) -> list[FieldShape]:
         choices[attribute].append(aliases[attribute].written)
     uses = Counter(name for field in fields for name in {*choices[field.name], *field.former_names})
     return [
-        with_names(field, [field.name, *(name for name in choices[field.name] if uses[name] == 1)], field.former_names)
+        _with_names(field, [field.name, *(name for name in choices[field.name] if uses[name] == 1)], field.former_names)
         for field in fields
     ]
 
@@ -259,7 +257,7 @@ def set_field(record: Any, attribute: str, value: Any) -> None:
 def _field(model: Any, attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
     kind, former_names = split_annotation(kind)
     field = FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
-    return with_names(field, [name], with_derived_names(model, former_names) + _inherited_names(model, attribute))
+    return _with_names(field, [name], with_derived_names(model, former_names) + _inherited_names(model, attribute))
 
 
 def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
@@ -272,7 +270,7 @@ def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
     return ()
 
 
-def with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
+def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
     """Return a field with all its names. `choices` has the names and alias paths that its library tries, in order."""
     names = tuple(dict.fromkeys(name for name in (*choices, *former_names) if isinstance(name, str)))
     is_known = field.is_stored and field.name in choices and all(isinstance(choice, str) for choice in choices)
@@ -313,7 +311,6 @@ def _of_pydantic(model: Any) -> Shape:
     fields_with_serializer = {
         name for serializer in decorators.field_serializers.values() for name in serializer.info.fields
     }
-    has_nested_aliases = any(aliases_within(model).values())
     fields = []
     for attribute, info in model.model_fields.items():
         refuse_as_default(info.default)
@@ -330,10 +327,9 @@ def _of_pydantic(model: Any) -> Shape:
             is_stored=not info.exclude,
             is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
             is_constrained=bool(notes) or "Annotated" in repr(kind),
-            aliasing_model=model if has_nested_aliases else None,
         )
         former_names = with_derived_names(model, former_names + inner_names) + _inherited_names(model, attribute)
-        fields.append(with_names(field, _choices_of(model, attribute), former_names))
+        fields.append(_with_names(field, _choices_of(model, attribute), former_names))
     if getattr(model, "__pydantic_root_model__", False):
         shape = Shape(model, "pydantic", [], is_passive=False)
         shape.root = fields[0]

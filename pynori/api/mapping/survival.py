@@ -91,7 +91,7 @@ def _first_loss(losses: Any) -> Loss | None:
 
 
 def _given_value(given: Any, read: Any, shape: Shape, field: FieldShape) -> Any:
-    """Return the value of a field. A TypedDict may have it under a former name, or under an alias of a model."""
+    """Return the value of a field. A TypedDict may have it under a former name."""
     if shape.library != "typed dict":
         return shape.value_of(given, field)
     return next((given[name] for name in field.read_names if name in given), shape.value_of(read, field))

@@ -263,11 +263,10 @@ def _target(root: FieldPath, name: object) -> FieldPath:
     return path
 
 
-def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath, model: type | None = None) -> list[str]:
+def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> list[str]:
     """Set the value at the end of some steps, and return its path in the document.
 
     A nested object is replaced by a changed copy, because it may be a default that other objects share.
-    `model` is the `aliasing_model` of the fields that lead to the holder.
     """
     _refuse_two_places(holder, steps[0].name)
     names = [stored_name(holder, steps[0])]
@@ -275,17 +274,15 @@ def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath, mod
     shape = shape_of(type(holder))
     if not isinstance(holder, dict) and (shape is None or name not in shape.by_attribute):
         raise InvalidArgument(f"'{path.title}' cannot be set, because {holder!r:.60} has no field '{name}'")
-    if shape is not None and shape.library == "pydantic":
-        model = shape.by_attribute[name].aliasing_model
     if steps[1:]:
         inner = holder.get(name) if isinstance(holder, dict) else getattr(holder, name)
         inner = {} if inner is None and isinstance(holder, dict) else copy.copy(inner)
-        names += _assign(inner, steps[1:], value, path, model)
+        names += _assign(inner, steps[1:], value, path)
         value = inner
     if isinstance(holder, dict):
         holder[name] = value
     elif shape is not None:
-        field = shape.by_attribute[name]._replace(aliasing_model=model)
+        field = shape.by_attribute[name]
         value = converted_field(field, value)
         set_field(holder, name, value if steps[1:] else _as_declared(shape, field, value))
     return names
