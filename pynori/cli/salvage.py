@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 import sys
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
+from typing import Any
 
 import click
 import msgspec
@@ -16,7 +17,7 @@ from pynori.cli.files import DIRECTORY, environments, using, write_lines
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.terminal import say, show
-from pynori.errors import PynoriError
+from pynori.errors import InvalidArgument
 from pynori.runtime.files import filesystem
 from pynori.security.keys import Key
 
@@ -66,14 +67,17 @@ def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
     from pynori_core.tools import Salvage
 
     from pynori.documents.export.writing import salvage_doubts, salvaged_lines
+    from pynori.documents.operation_marks import running_mark
 
     possible = count = 0
     with Salvage(environment, key_of(environment)) as wreck:
         wreck.survey()
         losses = list(wreck.losses())
         lines = []
-        for etag, id, _, judgement in wreck.documents():
+        for etag, id, json, judgement in wreck.documents():
             count += 1
+            if running_mark(id, json) is not None:
+                lines.append(f"a rename or a drop is half done, as {id} says. Repeat it after the import.")
             if judgement == "possible":
                 possible += 1
                 lines.append(f"document {id}, etag {etag}, may have been changed or deleted later")
@@ -110,21 +114,28 @@ def with_stored_rules(
     from pynori.embed.folder_record import read_record
     from pynori.importer.contents import with_ttl
 
-    first = next(documents, b"")
+    fields: dict[str, Any] = {}
+    history = History(numbers=numbers_among(positions))
     try:
         record = read_record(environment, "", key_of(environment))
+        rules = CarriedRules.of_record(record.fields, "", history)
+    except Exception as error:  # No damage to that file may keep the documents in.
+        losses.append(f"the unique rules, declared indexes and schemas are lost: {error}")
+        rules = CarriedRules.of_record({}, "", history)
+    else:
+        fields = record.fields
         if not record.has_all_rules:
             losses.append("the unique rules of an earlier release may be lost, since their indexes are damaged")
-        if record.unfinished_ids:
-            losses.append("a rename or a drop of a collection was half done. Repeat it after the import.")
-        if SourceRules(record.fields, has_static_indexes=False).has_expiration:
-            first = with_ttl(first)
-            documents = map(with_ttl, documents)
-        if rules := CarriedRules.of_record(record.fields, "", History(numbers=numbers_among(positions))):
-            first = with_member(first, rules)
-    except PynoriError as error:
-        losses.append(f"the unique rules, declared indexes and schemas are lost: {error}")
-    return chain([first] if first else [], documents)
+    if SourceRules(fields, has_static_indexes=False).has_expiration:
+        documents = map(with_ttl, documents)
+    first_lines = list(islice(documents, 1))
+    try:
+        carriers = [with_member(line, rules) for line in first_lines] if rules else first_lines
+    except InvalidArgument:
+        carriers = []
+    if rules and not carriers:
+        losses.append("the rules and the generated numbers are lost, because there is no document that can carry them")
+    return chain(carriers or first_lines, documents)
 
 
 def beside(target: Path, ending: str) -> Path:

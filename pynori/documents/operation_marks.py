@@ -48,11 +48,12 @@ def running_marks(snapshot: DocumentSnapshot) -> dict[str, int]:
     etags: dict[str, int] = {}
     for prefix in MARK_PREFIXES:
         with snapshot.by_prefix(prefix) as marks:
-            etags |= {mark.id: mark.etag for mark in marks if _running_mark(mark.id, mark.json) is not None}
+            etags |= {mark.id: mark.etag for mark in marks if running_mark(mark.id, mark.json) is not None}
     return etags
 
 
-def _running_mark(id: str, json: bytes) -> MarkBody | None:
+def running_mark(id: str, json: bytes) -> MarkBody | None:
+    """Return the body of a document if that is the mark of an operation which has not ended."""
     if not id.startswith(MARK_PREFIXES):
         return None
     try:
@@ -64,7 +65,7 @@ def _running_mark(id: str, json: bytes) -> MarkBody | None:
 
 def refuse_running(id: str, json: bytes, is_copied: Callable[[str], bool]) -> None:
     """Do what `require_whole` does for one document of a snapshot, which need not be a mark."""
-    mark = _running_mark(id, json)
+    mark = running_mark(id, json)
     if mark is not None and any(map(is_copied, mark.names)):
         kind = "rename" if len(mark.names) > 1 else "drop"
         names = " to ".join(f"'{name}'" for name in mark.names)

@@ -342,3 +342,12 @@ def test_a_salvage_does_not_give_out_the_number_of_a_deleted_document_again(tmp_
     with pynori.open("target") as db:
         assert db.collection("Users").put({}) not in ids
     assert not Path("rescued.jsonl.state.jsonl").exists()
+
+
+def test_a_salvage_reports_a_half_done_rename(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pynori.open("source") as db:
+        mark = {"Names": ["parts", "items"], "Operation": "begun"}
+        db.put("@migrations/@renames/Parts/@to/Items/@mark", mark, collection="@migrations")
+    result = CliRunner().invoke(cli, ["salvage", "source", "--out", "rescued.jsonl"])
+    assert result.exit_code == 8 and "half done" in Path("rescued.jsonl.lost.txt").read_text()
