@@ -205,7 +205,7 @@ def test_an_index_that_has_the_name_in_any_string_refuses_a_rename(memory, sourc
     parts = fill(memory)
     memory.put_index("Labels", 'from order in docs.Orders select new { kind = "Parts" }')
     memory.put_index("Numbers", source)
-    with pytest.raises(InvalidArgument, match=r"because the index 'Numbers' reads 'Parts'\."):
+    with pytest.raises(InvalidArgument, match=r"because the index 'Numbers' may read 'Parts', [^']*$"):
         parts.rename("Items")
 
 

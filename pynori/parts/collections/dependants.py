@@ -50,11 +50,10 @@ class Dependant(NamedTuple):
         may_load = self.language is not Language.SCHEMA and _LOAD.search(self.source) is not None
         return may_load or ALL_DOCUMENTS in map(lower, (*self.reads, *self.writes))
 
-    def names(self, collection: str) -> bool:
-        """Return whether it reads a collection, or could choose that by a string which it has, such as a constant."""
-        name = lower(collection)
-        has_string = any(f"{quote}{name}{quote}" in lower(self.source) for quote in "\"'`")
-        return name in map(lower, self.reads) or (has_string and self.may_meet_any)
+    def may_choose(self, collection: str) -> bool:
+        """Return whether it could choose a collection by a string which it has, such as a constant."""
+        has_string = any(f"{quote}{lower(collection)}{quote}" in lower(self.source) for quote in "\"'`")
+        return has_string and self.may_meet_any
 
 
 def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:
@@ -77,8 +76,10 @@ def refuse_dependants(order: Order, indexes: Iterable[Index], others: Iterable[D
     for dependant in (*list_index_dependants(indexes, order.collection), *others):
         written = set(map(lower, dependant.writes))
         reasons += [f"{dependant.title} writes '{name}'" for name in order.names if lower(name) in written]
-        if order.new_name is not None and dependant.names(order.collection):
+        if order.new_name is not None and lower(order.collection) in map(lower, dependant.reads):
             reasons.append(f"{dependant.title} reads '{order.collection}'")
+        elif order.new_name is not None and dependant.may_choose(order.collection):
+            reasons.append(f"{dependant.title} may read '{order.collection}', since it has that name as a string")
     if reasons:
         listed = ", and ".join(dict.fromkeys(reasons))
         raise InvalidArgument(f"{order.title} is refused, because {listed}. Change or delete each of them first.")
