@@ -311,4 +311,5 @@ def _validate_subclasses(model: Model[Any], given: object) -> tuple[type, ...]:
     for subclass in subclasses:
         if not (isinstance(subclass, type) and issubclass(subclass, bases)):
             raise InvalidArgument(f"subclasses must derive from the class of the collection, got {subclass!r:.60}")
+        model_of(subclass)  # It refuses a class that cannot be stored.
     return subclasses

@@ -22,6 +22,7 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.history import split_notes
 from pynori.api.mapping.id_fields import find_id_field, is_numbered
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.mapping.type_variables import expand
 from pynori.api.models import Model
 from pynori.api.values import registered
 from pynori.documents.edits import Tree
@@ -181,7 +182,9 @@ def _may_be_missing(shape: Shape, field: FieldShape) -> bool:
 
 
 def _type(kind: Any, outer: tuple[Shape, ...], notes: Sequence[object] = ()) -> Tree:
-    """`notes` are the extra arguments of `Annotated`. An alias or a `NewType` is not unwrapped, as it may hide some."""
+    """`notes` are the extra arguments of `Annotated`. Only the class can check an alias that stands for Any."""
+    if (definition := expand(kind)) is not kind and definition is not Any:
+        return _type(definition, outer, notes)
     arguments = get_args(kind)
     if get_origin(kind) is Annotated:
         return _type(arguments[0], outer, (*arguments[1:], *notes))

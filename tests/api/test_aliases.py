@@ -101,6 +101,30 @@ def test_a_model_in_place_of_such_a_class_reads_both_stored_forms(db):
     assert pages.where().sum(pages.fields.part.hit_count) == 15
 
 
+def test_a_model_is_refused_if_it_would_miss_the_alias_of_a_former_name_within_it(memory):
+    sized = make_dataclass("Sized", [("size", Annotated[int, Formerly("old_size")], 0)])
+    with pytest.raises(InvalidArgument, match=r"Sized\.size has the alias 'oldSize'"):
+        memory.collection(camel_model(sized))
+
+
+def test_a_declared_subclass_with_such_a_class_is_refused(memory):
+    base = camel_model(int)
+    with pytest.raises(InvalidArgument, match="has the alias 'hitCount' within Detailed"):
+        memory.collection(base, subclasses=[pydantic.create_model("Detailed", stats=(Stats, ...), __base__=base)])
+
+
+def test_aliases_that_reach_no_document_are_harmless(memory):
+    as_number = pydantic.PlainSerializer(lambda stats: stats.hit_count)
+    from_number = pydantic.BeforeValidator(lambda value: Stats(value) if isinstance(value, int) else value)
+
+    class Page(BaseModel, alias_generator=to_camel):
+        part: Annotated[Stats, as_number, from_number]
+        cached: Stats | None = Field(None, exclude=True)
+
+    pages = memory.collection(Page)
+    assert pages[pages.put(Page(part=Stats(3)))].part == Stats(3)
+
+
 def test_a_generator_that_changes_no_name_of_a_nested_class_is_harmless(db):
     point = make_dataclass("Point", [("size", int, 0)])
     pages = db.collection(camel_model(point))

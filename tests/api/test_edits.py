@@ -15,7 +15,7 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal, localcontext
 from enum import Enum
 from functools import partial
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NewType
 
 import msgspec
 import pydantic
@@ -80,8 +80,11 @@ class RowModel(pydantic.BaseModel):
     id: str | None = None
 
 
+type Small = Annotated[int, pydantic.Field(lt=3)]
+
+
 class LimitedBox(pydantic.BaseModel):
-    size: int = pydantic.Field(0, ge=0, lt=3)
+    size: NewType("Size", Small) = pydantic.Field(0, ge=0)
 
 
 class LimitedModel(pydantic.BaseModel, extra="ignore", populate_by_name=True):

@@ -12,10 +12,12 @@ from pynori import Count
 type Lowered = Annotated[str, pydantic.AfterValidator(str.lower)]
 type Constrained = Annotated[str, pydantic.StringConstraints(to_lower=True)]
 type Nested = Lowered | None
+type Generic[T] = Annotated[T, pydantic.AfterValidator(str.lower)]
+type Maybe[T] = Generic[T] | None
 Named = NewType("Named", Annotated[str, pydantic.AfterValidator(str.lower)])
 
 
-@pytest.mark.parametrize("kind", [Lowered, Constrained, Nested, Named, Lowered | None])
+@pytest.mark.parametrize("kind", [Lowered, Constrained, Nested, Named, Lowered | None, Maybe[str]])
 def test_a_query_does_not_miss_a_validator_behind_an_alias(db, kind):
     db.collection("Rows").put_many([{"word": "Ab"}, {"word": "ab"}])
     rows = db.collection(pydantic.create_model("Row", word=(kind, ...)))

@@ -6,7 +6,7 @@ all of these in the *core schema* of the outermost class, which consists of nest
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import is_dataclass
 from typing import Any, NamedTuple
@@ -39,14 +39,16 @@ def aliases_within(owner: Any) -> dict[type, dict[str, Aliases]]:
     return aliases
 
 
-def refuse_nested_aliases(model: type) -> None:
+def refuse_nested_aliases(model: type, former_aliases: Callable[[type], Iterable[tuple[str, str]]]) -> None:
     """Raise TypeError if a model gives an alias to a field of a dataclass or a TypedDict within it.
 
     pydantic would use the alias. Updates, tables, indexes and the codec use the attribute, and would miss the value.
+    `former_aliases` yields the attributes of a class, each with an alias that the model gives to a former name.
     """
     for owner, fields in aliases_within(model).items():
-        for attribute, (written, choices) in fields.items():
-            if alias := next((name for name in (written, *choices) if name != attribute), None):
+        names = ((attribute, name) for attribute, (written, choices) in fields.items() for name in (written, *choices))
+        for attribute, alias in (*names, *former_aliases(owner)):
+            if alias != attribute:
                 raise TypeError(
                     f"{owner.__name__}.{attribute} has the alias {alias!r} within {model.__name__}, which only a "
                     f"pydantic model may have there. Make {owner.__name__} a model with the same aliases and "
@@ -65,11 +67,20 @@ def _nodes_of(schema: dict[str, Any], owner: type) -> Iterator[dict[str, Any]]:
         visited_ids.add(id(node))
         if not isinstance(node, dict):
             pending += node
+        elif node.get("cls") is not owner and not _has_own_fields(node):
+            continue
         elif node.get("type") == "definition-ref":
             pending.append(definitions.get(node.get("schema_ref")))
-        elif node.get("type") != "model" or node.get("cls") is owner:
+        else:
             yield node
-            pending += node.values()
+            pending += (part for key, part in node.items() if key != "computed_fields")
+
+
+def _has_own_fields(node: dict[str, Any]) -> bool:
+    """Return False for a nested model, and for a value that is not stored or that a function serializes."""
+    serialization = node.get("serialization")
+    is_replaced = isinstance(serialization, dict) and serialization.get("type") == "function-plain"
+    return node.get("type") != "model" and node.get("serialization_exclude") is not True and not is_replaced
 
 
 def _fields_of(node: dict[str, Any]) -> dict[str, Any]:

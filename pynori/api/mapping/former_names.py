@@ -11,11 +11,11 @@ writer refuses most writes that would hide one, but only the class knows all pla
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from copy import copy
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, get_args
 
 import msgspec
@@ -26,6 +26,7 @@ from pynori.api.mapping.contents import content_of, shapes_within
 from pynori.api.mapping.core_schemas import refuse_nested_aliases
 from pynori.api.mapping.history import split_annotation
 from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
+from pynori.api.mapping.naming_rules import with_derived_names
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
@@ -286,11 +287,19 @@ def _move(members: Members, source: str, target: str) -> None:
         members[target] = members.pop(source)
 
 
+def _former_aliases(model: type, nested: type) -> Iterator[tuple[str, str]]:
+    """Yield each attribute of a class with the names that a model around it has given to its former attributes."""
+    shape = shape_of(nested)
+    for field in () if shape is None else shape.fields:
+        names = with_derived_names(model, field.former_names)
+        yield from ((field.attribute, name) for name in names if name not in field.former_names)
+
+
 @lru_cache(shapes.CLASSES_CACHED)
 def _validate(shape: Shape) -> None:
     """Raise TypeError if the names of a class do not say which field a property belongs to."""
     if shape.library == "pydantic":
-        refuse_nested_aliases(shape.of)
+        refuse_nested_aliases(shape.of, partial(_former_aliases, shape.of))
     for field in shape.fields:
         title = f"{shape.of.__name__}.{field.attribute}"
         if _has_formerly(field.kind):

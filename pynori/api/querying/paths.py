@@ -672,7 +672,7 @@ def _text_of(kind: Any) -> str:
     parts = [kind]
     for part in parts:
         arguments = get_args(part)[:1] if get_origin(part) is Annotated else get_args(part)
-        parts += [inner for inner in (expand(part), *arguments) if inner not in parts]
+        parts += [inner for inner in (expand(part), get_origin(part), *arguments) if inner not in parts]
     return repr(parts)
 
 

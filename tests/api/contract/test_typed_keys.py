@@ -36,7 +36,7 @@ class Token:
 @pytest.mark.parametrize("kind", [Item, Token])
 def test_a_key_that_the_id_field_cannot_hold_is_refused(db: pynori.Database, kind: type) -> None:
     things = db.collection(kind, "Things")
-    for key in ("07", "abc", "things/1-A", "things/2027/", KEY if kind is Item else 7):
+    for key in ("07", "abc", "things/1-A", "2027/", KEY if kind is Item else 7):
         with pytest.raises(InvalidArgument, match="the key must be"):
             things.put(kind(), id=key)
         with pytest.raises(InvalidArgument, match="the key must be"):
@@ -45,6 +45,8 @@ def test_a_key_that_the_id_field_cannot_hold_is_refused(db: pynori.Database, kin
             things.put(kind(), id=key, batch=db.batch())
         with pytest.raises(InvalidArgument, match="the key must be"):
             db.session().put(kind(), id=key, collection=things)
+    with pytest.raises(InvalidArgument, match="must not end with '/'"):
+        things.put(kind(), id="things/2027/")
     for rows in ([kind("abc")], iter([kind("abc")]), pyarrow.table({"name": ["abc"]})):
         with pytest.raises(InvalidArgument, match="the key must be"):
             things.put_many(rows, id="name")
