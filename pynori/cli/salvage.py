@@ -30,9 +30,7 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 @with_keys
 @with_protection
 def command(directory: Path, out: Path) -> None:
-    """Recover every document whose pages are intact, without writing to DIRECTORY.
-
-    The file also has the unique rules, declared indexes, schemas and generated numbers, as an export does.
+    """Recover every document whose pages are intact, with the rules that an export has, without writing to DIRECTORY.
 
     \b
     pynori salvage ./pynori-data/Databases/shop --out shop.jsonl

@@ -11,11 +11,11 @@ from typing import Any
 
 import msgspec
 
-from pynori.embed.folder_files import CONFIGURATION, data_directory_of
+from pynori.embed.folder_files import data_directory_of
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path
-from pynori.runtime.files.folders import RULES_FILE
+from pynori.runtime.files.folders import CONFIGURATION, RULES_FILE
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 

@@ -6,10 +6,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pynori.documents.catalog import FIELD, Catalog, CatalogChange
-from pynori.embed.folder_files import CONFIGURATION
 from pynori.errors import Corrupt, StorageFailed
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import RULES_FILE
+from pynori.runtime.files.folders import CONFIGURATION, RULES_FILE
 from pynori.security.keys import Key
 from pynori.upgrade.embed import EmbeddedFolder, with_old_rules
 

@@ -31,13 +31,20 @@ from pynori.cluster.recovery.folder_marks import read_mark
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.kinds import Flag, Kind
-from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
+from pynori.errors import DatabaseLoadFailure, OperationFailed, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.letters import to_lower
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import find_folder, owner_of, resolve
-from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
+from pynori.runtime.files.folders import (
+    CONFIGURATION,
+    PUT_ASIDE,
+    finish_removal,
+    leftovers,
+    remove_folder,
+    sync_directory,
+)
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
@@ -199,6 +206,8 @@ class DatabaseFiles:
         mark = self._addition_mark(name, path)
         self._refused_keys.add(to_lower(name))
         is_in_the_way = await self.must_put_aside(name)
+        if not is_in_the_way and filesystem.exists(path / CONFIGURATION):
+            raise _embedded_folder_error(name)
         self._refused_keys.discard(to_lower(name))
         if is_in_the_way:
             aside = await self.put_aside(name)
@@ -528,6 +537,13 @@ def _heads_between(database: Database, after_etag: int, last_etag: int) -> Itera
 def _is_local(head: StreamItem) -> bool:
     """Return whether an instance derives a row from others. The content of an attachment travels with its reference."""
     return head.kind in (Kind.NOTE.name, Kind.CONTENT.name) or bool(head.item_flags & Flag.FROM_INDEX)
+
+
+def _embedded_folder_error(name: str) -> OperationFailed:
+    return OperationFailed(
+        f"the folder of '{name}' has the rules and settings of an embedded database, which a server would ignore. "
+        f"Move it out of the folder Databases, and use `pynori copy`. To give them up, delete its {CONFIGURATION}."
+    )
 
 
 def _remove_marks(folder: Path) -> None:
