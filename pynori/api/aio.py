@@ -82,8 +82,15 @@ class AsyncDatabase:
             with suppress(Overloaded):
                 await admit(self.sync.backend.write_order)
         finally:
-            await self._calls(self.sync.close)
-            self._calls.close()
+            try:
+                await self._calls(self._declare_and_close)
+            finally:
+                self._calls.close()
+
+    def _declare_and_close(self) -> None:
+        """`collection` cannot wait for the database, so a program that has not written has stored no rule yet."""
+        with self.sync:
+            self.sync.connected.declare_untried()
 
     async def __aenter__(self) -> Self:
         return self

@@ -25,9 +25,12 @@ from pynori.api.records import Stored, Written, metadata_of
 from pynori.api.snapshot import ChangeScans
 from pynori.api.unpickling import reconnect
 from pynori.api.write_order import stop_if_cancelled
+from pynori.documents.unique_rules import UnfitRule, UniqueRule
 from pynori.errors import (
     DuplicateValue,
+    Forbidden,
     InvalidArgument,
+    OperationFailed,
     PynoriError,
 )
 from pynori.runtime.scheduling.threads import run_aside
@@ -39,7 +42,6 @@ if TYPE_CHECKING:
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
     from pynori.documents.catalog import Declaration
-    from pynori.documents.unique_rules import UniqueRule
 
 type Declared = Declaration | FormerNames
 
@@ -330,6 +332,25 @@ class Connected(Locked):
                 self._failed_rules -= {rule}
         with self._lock:
             self._update_has_declared()
+
+    def declare_untried(self) -> None:
+        """Store the rules and indexes that no write has stored or failed to store. Raises as `declare_now` does."""
+        untried = [rule for rule in self.pending_declarations() if rule not in self._failed_rules]
+        for rule in untried if self.is_open else ():
+            if not isinstance(rule, FormerNames):
+                self.declare_now(rule.collection, has_rules=isinstance(rule, UniqueRule))
+
+    def declare_now(self, collection: str, has_rules: bool) -> None:
+        """Store the declarations of a collection before any write. Raises DuplicateValue and UnfitRule."""
+        try:
+            self.declare(collection, is_opening=True)
+        except DuplicateValue, UnfitRule:
+            raise
+        except Forbidden, OperationFailed, InvalidArgument:
+            pass  # The rule cannot be stored here, but a program may still read. Its first write gets the error.
+        except PynoriError:
+            if has_rules:  # Other clients would go on unbound, as when the cluster has no majority.
+                raise
 
     def declare_for(self, commands: Iterable[Command]) -> None:
         """Call `declare` with the collections into which some commands put documents."""

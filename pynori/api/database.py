@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -30,7 +30,7 @@ from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.shield import shielded
-from pynori.api.snapshot import Scan, Snapshot
+from pynori.api.snapshot import Scan, Snapshot, scan_exactly
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
@@ -38,10 +38,7 @@ from pynori.documents.unique_rules import UnfitRule
 from pynori.errors import (
     CollectionMismatch,
     DuplicateValue,
-    Forbidden,
     InvalidArgument,
-    OperationFailed,
-    PynoriError,
     with_our_errors,
 )
 from pynori.limits import SESSION_REQUESTS_MAX
@@ -190,15 +187,10 @@ class Database(Closing):
         self.connected.classes.homes.note(made.model, made.name)
         if unique or indexes:
             try:
-                self.connected.declare(made.name, is_opening=True)
+                self.connected.declare_now(made.name, has_rules=bool(unique))
             except DuplicateValue, UnfitRule:
                 self.connected.forget_declarations(made._declared_rules)
                 raise
-            except Forbidden, OperationFailed, InvalidArgument:
-                pass  # The rule cannot be stored here, but a program may still read. Its first write gets the error.
-            except PynoriError:
-                if unique:  # Other clients would go on unbound, as when the cluster has no majority.
-                    raise
         return made
 
     # ---- reads
@@ -264,7 +256,7 @@ class Database(Closing):
         Without arguments, all documents are returned in id order.
 
         Args:
-            prefix: Return only documents whose id starts with this string.
+            prefix: Return only documents whose id starts with this string. It is case-sensitive after its first slash.
             collection: Return only this collection, least recently changed first.
             start_after: Start after this id, for pagination.
             skip: The number of documents to skip.
@@ -274,7 +266,8 @@ class Database(Closing):
         self.connected.guard_scan(
             collection if isinstance(collection, str) else None, prefix if isinstance(prefix, str) else ""
         )
-        return self.backend.scan(prefix, collection, start_after, skip, limit, newest_first).keeping(self.connected)
+        begin = partial(self.backend.scan, prefix, collection, start_after, newest_first=newest_first)
+        return scan_exactly(begin, prefix, skip, limit).keeping(self.connected)
 
     def watch(
         self, collection: str | None = None, *, since: str | None = None, timeout: float | None = None

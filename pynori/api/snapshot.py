@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from typing import Any, Protocol, Self, TypeVar
 
 from pynori import limits
@@ -16,6 +17,7 @@ from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
 from pynori.api.records import Item, Stored
+from pynori.api.values import to_json
 from pynori.documents.conflict_check import require_no_conflicts
 from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
 from pynori.runtime.threadsafe.cache import LruCache
@@ -109,6 +111,39 @@ class Scan[Found](Closing, Iterator[Found]):
         """Stop the iteration early and release its snapshot."""
         self._scan.close()
         self._database = None
+
+
+class _ExactPrefix:
+    """Takes the documents with a case-sensitive prefix from a scan of all its spellings."""
+
+    def __init__(self, scan: Scan[Document], prefix: str, skip: int, limit: int | None) -> None:
+        self.close = scan.close
+        start = prefix.index("/")
+        matches = (document for document in scan if document.id.startswith(prefix[start:], start))
+        self._matches = islice(islice(matches, min(skip, SCAN_COUNT_MAX), None), limit and min(limit, SCAN_COUNT_MAX))
+
+    def __next__(self) -> Document:
+        if (document := next(self._matches, None)) is None:
+            self.close()
+            raise StopIteration
+        return document
+
+
+def scan_exactly(
+    begin: Callable[[int, int | None], Scan[Document]], prefix: str | None, skip: int, limit: int | None
+) -> Scan[Document]:
+    """Return a scan whose prefix is case-sensitive after its first slash, as keys are. The store ignores case.
+
+    `begin` takes the number of documents to skip, and the limit.
+    """
+    key = prefix.partition("/")[2] if isinstance(prefix, str) else ""
+    if prefix is None or key == key.swapcase() or skip < 0 or (limit or 0) < 0:  # `begin` refuses negative numbers.
+        return begin(skip, limit)
+    return Scan(_ExactPrefix(begin(0, None), prefix, skip, limit), lambda document: document, _size_of_document)
+
+
+def _size_of_document(document: Document) -> int:
+    return len(to_json(document))
 
 
 def begin_scan(
@@ -266,10 +301,20 @@ class Snapshot(Closing):
     ) -> Scan[Document]:  # fmt: skip
         """Iterate over the documents in the snapshot. The arguments are those of `Database.scan`."""
         self._require_no_conflicts(collection)
-        return begin_scan(
-            self._snapshot, prefix=prefix, collection=collection, start_after=start_after, skip=skip, limit=limit,
-            newest_first=newest_first, ends_snapshot=False,
-        ).keeping(self._database)  # fmt: skip
+
+        def begin(skip: int, limit: int | None) -> Scan[Document]:
+            return begin_scan(
+                self._snapshot,
+                prefix=prefix,
+                collection=collection,
+                start_after=start_after,
+                skip=skip,
+                limit=limit,
+                newest_first=newest_first,
+                ends_snapshot=False,
+            )
+
+        return scan_exactly(begin, prefix, skip, limit).keeping(self._database)
 
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:

@@ -5,6 +5,7 @@ The database enforces the rules (`documents/unique_rules.py`).
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing
 from functools import reduce
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 type RuleFields = str | Field | Sequence[str | Field]
 _LOAD_IDS_MAX = 256  # of suspected duplicates in one request
 _TEXT_TYPES: Final = (FieldType.ANY, FieldType.STRING)
+
+_INTO_LIST = re.compile(r"\[[0-9]*\]\.")
 
 
 class Unique:
@@ -110,7 +113,10 @@ def _names_of(documents: Documents[Any], field: str | Field) -> Path:
     """Return the path that a field, or its dotted attribute name, has in documents."""
     if isinstance(field, str) and "." not in field:
         return (documents.model.field(field).name,)
-    return tuple(step.name for step in _path_of(documents, field).steps)
+    names = tuple(step.name for step in _path_of(documents, field).steps)
+    if _INTO_LIST.search(dotted := ".".join(names)):  # A condition would follow it into the items.
+        raise InvalidArgument(f"a unique field must not be a list or lead through one, got '{dotted}'")
+    return names
 
 
 def _path_of(documents: Documents[Any], field: str | Field) -> FieldPath:
