@@ -23,17 +23,12 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
 from pynori.embed.configuration import Versioned, read_versioned, write_versioned
-from pynori.embed.folder_files import (
-    DEFINITIONS,
-    INDEXES,
-    NODE_TAG,
-    data_directory_of,
-    server_indexes_of,
-)
+from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.errors import OperationFailed
 from pynori.indexes.folders import IndexFolders
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.runtime.files import filesystem
+from pynori.runtime.files.folders import DEFINITIONS
 from pynori.security.keys import Key
 
 DEFINITIONS_FORMAT = 2

@@ -8,7 +8,6 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path
 
 NODE_TAG = "A"  # The node tag in change vectors. A server that runs alone uses the same.
-DEFINITIONS = "indexes.json"
 INDEXES = "Indexes"
 PROBE = "embedding.json"
 

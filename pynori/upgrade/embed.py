@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pynori.documents.unique_rules import UNIQUE_PREFIX
-from pynori.embed.folder_files import DEFINITIONS, data_directory_of
+from pynori.embed.folder_files import data_directory_of
 from pynori.errors import Corrupt, StorageFailed
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import RULES_FILE
+from pynori.runtime.files.folders import DEFINITIONS, RULES_FILE
 from pynori.security.keys import Key
 from pynori.upgrade.steps import Step, Work
 

@@ -24,6 +24,7 @@ DELETED: Final = ".deleted-"
 PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instance's folder that a server has kept
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
 CONFIGURATION = "configuration.json"  # in the folder of an embedded database: see `embed/configuration.py`
+DEFINITIONS = "indexes.json"  # there too: see `embed/definitions.py`
 RULES_FILE = "rules.json"  # in the folder of a server's database: see `parts/rules_file.py`
 DATA_FILE: Final = "data.pynori"
 # Pynori removes only what has one of its own names, since users put files beside those of a database.

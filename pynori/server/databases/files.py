@@ -31,14 +31,13 @@ from pynori.cluster.recovery.folder_marks import read_mark
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.kinds import Flag, Kind
-from pynori.errors import DatabaseLoadFailure, OperationFailed, PynoriError, WrongKey
+from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.letters import to_lower
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import find_folder, owner_of, resolve
 from pynori.runtime.files.folders import (
-    CONFIGURATION,
     PUT_ASIDE,
     finish_removal,
     leftovers,
@@ -51,6 +50,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.earlier_folders import MERGE, EarlierFolder, must_put_aside
+from pynori.server.databases.embedded_folders import refuse_embedded_folder
 from pynori.server.databases.folder_owners import is_owner, set_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
@@ -206,8 +206,8 @@ class DatabaseFiles:
         mark = self._addition_mark(name, path)
         self._refused_keys.add(to_lower(name))
         is_in_the_way = await self.must_put_aside(name)
-        if not is_in_the_way and filesystem.exists(path / CONFIGURATION):
-            raise _embedded_folder_error(name)
+        if not is_in_the_way:
+            await asyncio.to_thread(refuse_embedded_folder, name, path)
         self._refused_keys.discard(to_lower(name))
         if is_in_the_way:
             aside = await self.put_aside(name)
@@ -537,13 +537,6 @@ def _heads_between(database: Database, after_etag: int, last_etag: int) -> Itera
 def _is_local(head: StreamItem) -> bool:
     """Return whether an instance derives a row from others. The content of an attachment travels with its reference."""
     return head.kind in (Kind.NOTE.name, Kind.CONTENT.name) or bool(head.item_flags & Flag.FROM_INDEX)
-
-
-def _embedded_folder_error(name: str) -> OperationFailed:
-    return OperationFailed(
-        f"the folder of '{name}' has the rules and settings of an embedded database, which a server would ignore. "
-        f"Move it out of the folder Databases, and use `pynori copy`. To give them up, delete its {CONFIGURATION}."
-    )
 
 
 def _remove_marks(folder: Path) -> None:
