@@ -78,25 +78,28 @@ class AsyncDatabase:
 
     @like(Database.close)
     async def close(self) -> None:
+        await self._close(self._declare_and_close)
+
+    async def _close(self, close: Callable[[], None]) -> None:
         try:
             with suppress(Overloaded):
                 await admit(self.sync.backend.write_order)
         finally:
             try:
-                await self._calls(self._declare_and_close)
+                await self._calls(close)
             finally:
                 self._calls.close()
 
     def _declare_and_close(self) -> None:
         """`collection` cannot wait for the database, so a program that has not written has stored no rule yet."""
         with self.sync:
-            self.sync.connected.declare_untried()
+            self.sync.connected.declare_unreported()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *exception: object) -> None:
-        await self.close()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self._close(self._declare_and_close if kind is None else self.sync.close)
 
     @overload
     def collection(
@@ -299,8 +302,8 @@ class Opening(Coroutine[Any, Any, AsyncDatabase]):
         self._database = await self._coroutine
         return self._database
 
-    async def __aexit__(self, *exception: object) -> None:
-        await self._database.close()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self._database.__aexit__(kind)
 
 
 def _refuse_async_handles(migration: Migration) -> Migration:

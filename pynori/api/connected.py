@@ -9,8 +9,8 @@ from __future__ import annotations
 import atexit
 import os
 import weakref
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -115,6 +115,20 @@ def _close_all(links: SharedWeakSet[Closable]) -> None:
         link.close()
 
 
+@contextmanager
+def declaring_early(has_rules: bool) -> Iterator[None]:
+    """Around a declaration that no write needs yet, ignore the errors that can wait for one."""
+    try:
+        yield
+    except DuplicateValue, UnfitRule:
+        raise
+    except Forbidden, OperationFailed, InvalidArgument:
+        pass  # The rule cannot be stored here, but a program may still read. Its first write gets the error.
+    except PynoriError:
+        if has_rules:  # Other clients would go on unbound, as when the cluster has no majority.
+            raise
+
+
 class Connected(Locked):
     """An open backend, with the state that all API objects of one database share.
 
@@ -137,6 +151,7 @@ class Connected(Locked):
         self.declaring_models: dict[Declared, Model[Any]] = {}  # of the rules that are interpreted
         self._has_declared = True  # No declaration is pending.
         self._failed_rules: frozenset[Declared] = frozenset()  # Only their own collections try them again.
+        self._reported_rules: set[Declared] = set()  # They were stored once, or a call has raised their error.
         # Why stored documents break a pending rule. Its check is too costly to repeat at every write.
         self._broken_rules: dict[Declared, str] = {}
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
@@ -314,6 +329,7 @@ class Connected(Locked):
             if rule in self._failed_rules and not is_needed:
                 continue
             if (reason := self._broken_rules.get(rule)) is not None and is_needed:
+                self._reported_rules.add(rule)
                 raise InvalidArgument(reason)
             try:
                 self._store_declaration(self, rule)
@@ -324,33 +340,30 @@ class Connected(Locked):
                         self._broken_rules[rule] = f"{error.message} Then open the collection again."
                 if not is_needed:
                     continue
+                self._reported_rules.add(rule)
                 if isinstance(error, DuplicateValue) and not is_opening:
                     raise InvalidArgument(self._broken_rules.get(rule, error.message)) from error
                 raise
             with self._lock:
                 self.declarations[rule] = True
+                self._reported_rules.add(rule)
                 self._failed_rules -= {rule}
         with self._lock:
             self._update_has_declared()
 
-    def declare_untried(self) -> None:
-        """Store the rules and indexes that no write has stored or failed to store. Raises as `declare_now` does."""
-        untried = [rule for rule in self.pending_declarations() if rule not in self._failed_rules]
-        for rule in untried if self.is_open else ():
-            if not isinstance(rule, FormerNames):
-                self.declare_now(rule.collection, has_rules=isinstance(rule, UniqueRule))
-
-    def declare_now(self, collection: str, has_rules: bool) -> None:
-        """Store the declarations of a collection before any write. Raises DuplicateValue and UnfitRule."""
-        try:
-            self.declare(collection, is_opening=True)
-        except DuplicateValue, UnfitRule:
-            raise
-        except Forbidden, OperationFailed, InvalidArgument:
-            pass  # The rule cannot be stored here, but a program may still read. Its first write gets the error.
-        except PynoriError:
-            if has_rules:  # Other clients would go on unbound, as when the cluster has no majority.
-                raise
+    def declare_unreported(self) -> None:
+        """Store the rules and indexes whose outcome the program has not learned. Raises the first error."""
+        errors = []
+        for rule in self.pending_declarations() if self.is_open else ():
+            if isinstance(rule, FormerNames) or rule in self._reported_rules:
+                continue
+            try:
+                with declaring_early(has_rules=isinstance(rule, UniqueRule)):
+                    self._store_declaration(self, rule)
+            except PynoriError as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]
 
     def declare_for(self, commands: Iterable[Command]) -> None:
         """Call `declare` with the collections into which some commands put documents."""

@@ -21,7 +21,7 @@ from pynori.api.batch import Batch, plain_id, put_command, with_stored_collectio
 from pynori.api.catalog import Declarations, declare, list_declarations, remove_declaration
 from pynori.api.closing import Closing
 from pynori.api.collection import Collection, IndexedFields, UniqueFields, collection_of, home_of
-from pynori.api.connected import Connected, running_transactions
+from pynori.api.connected import Connected, declaring_early, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.keys import is_same_id
@@ -187,7 +187,8 @@ class Database(Closing):
         self.connected.classes.homes.note(made.model, made.name)
         if unique or indexes:
             try:
-                self.connected.declare_now(made.name, has_rules=bool(unique))
+                with declaring_early(has_rules=bool(unique)):
+                    self.connected.declare(made.name, is_opening=True)
             except DuplicateValue, UnfitRule:
                 self.connected.forget_declarations(made._declared_rules)
                 raise

@@ -17,7 +17,6 @@ from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
 from pynori.api.records import Item, Stored
-from pynori.api.values import to_json
 from pynori.documents.conflict_check import require_no_conflicts
 from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
 from pynori.runtime.threadsafe.cache import LruCache
@@ -25,6 +24,7 @@ from pynori.runtime.threadsafe.cache import LruCache
 Other = TypeVar("Other")
 SCAN_COUNT_MAX = 2**61  # No database has more documents, and the sum of two such counts fits 64 bits.
 _UNFINISHED_READS_KEPT = 1_024
+_SHORT_PAGE_END_MAX = 100  # documents that a scan may hold at once, to spare a server a stream without an end
 
 
 class ScanSource(Protocol):
@@ -113,20 +113,21 @@ class Scan[Found](Closing, Iterator[Found]):
         self._database = None
 
 
-class _ExactPrefix:
-    """Takes the documents with a case-sensitive prefix from a scan of all its spellings."""
+class _Matches:
+    """The source of a scan that has only some documents of another."""
 
-    def __init__(self, scan: Scan[Document], prefix: str, skip: int, limit: int | None) -> None:
-        self.close = scan.close
-        start = prefix.index("/")
-        matches = (document for document in scan if document.id.startswith(prefix[start:], start))
-        self._matches = islice(islice(matches, min(skip, SCAN_COUNT_MAX), None), limit and min(limit, SCAN_COUNT_MAX))
+    def __init__(self, matches: Iterator[Stored], close: Callable[[], object]) -> None:
+        self._matches = matches
+        self._close = close
 
-    def __next__(self) -> Document:
-        if (document := next(self._matches, None)) is None:
+    def __next__(self) -> Stored:
+        if (stored := next(self._matches, None)) is None:
             self.close()
             raise StopIteration
-        return document
+        return stored
+
+    def close(self) -> None:
+        self._close()
 
 
 def scan_exactly(
@@ -136,14 +137,25 @@ def scan_exactly(
 
     `begin` takes the number of documents to skip, and the limit.
     """
-    key = prefix.partition("/")[2] if isinstance(prefix, str) else ""
-    if prefix is None or key == key.swapcase() or skip < 0 or (limit or 0) < 0:  # `begin` refuses negative numbers.
+    head, _, key = prefix.partition("/") if isinstance(prefix, str) else ("", "", "")
+    if key == key.swapcase() or skip < 0 or (limit or 0) < 0:  # `begin` refuses negative numbers.
         return begin(skip, limit)
-    return Scan(_ExactPrefix(begin(0, None), prefix, skip, limit), lambda document: document, _size_of_document)
+
+    def has_prefix(stored: Stored) -> bool:
+        return stored.id.startswith(key, len(head) + 1)
+
+    end = None if limit is None else min(skip + limit, SCAN_COUNT_MAX)
+    if end is not None and end <= _SHORT_PAGE_END_MAX:  # Mostly there is no other spelling, and this is the result.
+        first = list(begin(0, end).of(_as_stored))
+        if all(map(has_prefix, first)):
+            return Scan(_Matches(islice(first, skip, None), first.clear), Document.of)
+    scan = begin(0, None).of(_as_stored)
+    matches = islice(filter(has_prefix, scan), min(skip, SCAN_COUNT_MAX), end)
+    return Scan(_Matches(matches, scan.close), Document.of)
 
 
-def _size_of_document(document: Document) -> int:
-    return len(to_json(document))
+def _as_stored(stored: Stored) -> Stored:
+    return stored
 
 
 def begin_scan(

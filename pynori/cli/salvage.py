@@ -132,7 +132,7 @@ def with_stored_rules(
     except InvalidArgument:
         carriers = []
     if rules and not carriers:
-        losses.append("the rules and the generated numbers are lost, because there is no document that can carry them")
+        losses.append("there is no document that can carry the generated numbers, or any rules, so these are lost")
     return chain(carriers or first_lines, documents)
 
 

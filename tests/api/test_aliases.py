@@ -113,8 +113,13 @@ def test_a_declared_subclass_with_such_a_class_is_refused(memory):
         memory.collection(base, subclasses=[pydantic.create_model("Detailed", stats=(Stats, ...), __base__=base)])
 
 
+def test_a_serializer_that_may_return_the_object_does_not_hide_its_aliases(memory):
+    with pytest.raises(InvalidArgument, match="has the alias 'hitCount'"):
+        memory.collection(camel_model(Annotated[Stats, pydantic.PlainSerializer(lambda stats: stats)]))
+
+
 def test_aliases_that_reach_no_document_are_harmless(memory):
-    as_number = pydantic.PlainSerializer(lambda stats: stats.hit_count)
+    as_number = pydantic.PlainSerializer(lambda stats: stats.hit_count, return_type=int)
     from_number = pydantic.BeforeValidator(lambda value: Stats(value) if isinstance(value, int) else value)
 
     class Page(BaseModel, alias_generator=to_camel):

@@ -77,9 +77,10 @@ def _nodes_of(schema: dict[str, Any], owner: type) -> Iterator[dict[str, Any]]:
 
 
 def _has_own_fields(node: dict[str, Any]) -> bool:
-    """Return False for a nested model, and for a value that is not stored or that a function serializes."""
+    """Return False for a nested model, and for a value that is not stored or that a function turns into a scalar."""
     serialization = node.get("serialization")
-    is_replaced = isinstance(serialization, dict) and serialization.get("type") == "function-plain"
+    is_plain = isinstance(serialization, dict) and serialization.get("type") == "function-plain"
+    is_replaced = is_plain and node["serialization"].get("return_schema", {}).get("type") in ("int", "float", "str")
     return node.get("type") != "model" and node.get("serialization_exclude") is not True and not is_replaced
 
 

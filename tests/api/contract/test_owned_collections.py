@@ -42,13 +42,19 @@ def test_a_rule_on_a_path_into_a_list_is_refused(memory, path):
 
 
 def test_asyncio_stores_a_declaration_without_a_write(url):
-    async def declare(name):
+    async def declare(*names, error=None):
         async with pynori.aopen(url) as db:
-            db.collection("Users", unique=[name], indexes=["age"])
+            db.collection("Users", unique=list(names), indexes=["age"])
+            if error is not None:
+                raise error
 
     with pynori.open(url) as db:
         db.collection("Users").put_many([{"mail": "a", "city": "Ulm"}, {"mail": "b", "city": "Ulm"}])
         asyncio.run(declare("mail"))
         with pytest.raises(DuplicateValue):
-            asyncio.run(declare("city"))
+            asyncio.run(declare("mail", "city", "code"))
+        assert "Unique/Users/code" in db.catalog()["Users"].unique
+        db.delete_index("Unique/Users/code")
+        with pytest.raises(KeyError):
+            asyncio.run(declare("city", error=KeyError()))
         assert db.catalog()["Users"] == ({"Unique/Users/mail": ("mail",)}, {"Values/Users/age": ("age",)})
