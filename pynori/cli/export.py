@@ -201,9 +201,10 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
             conflict_count = statistics.get("CountOfDocumentsConflicts")
             read = _everything if not documents_only and _carries(statistics) else _documents
             lines = read(source.client, source.name, collection)
-            history = History()
             if collection:
                 lines, history = _begin_with_history(source, collection, lines)
+            else:  # These numbers are from the time as a folder, and no write changes them.
+                history = History(numbers=read_served_numbers(source.client, source.name, ""))
         else:
             from pynori.documents.export.writing import exported_text
 

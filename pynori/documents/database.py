@@ -880,6 +880,10 @@ class Database:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""
         return self._hilo.give_back(tag, end, last)
 
+    def skip_hilo(self, tag: str, last: int) -> asyncio.Future[int]:
+        """Store in the HiLo document of a tag that the numbers up to `last` are taken."""
+        return self._hilo.skip(tag, last)
+
 
 def barrier_batch() -> Batch:
     """Return a batch that changes nothing. Unlike an empty one, it goes to the writer."""

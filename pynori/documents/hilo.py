@@ -134,6 +134,10 @@ class HiloRanges:
 
         return self._change(tag, retreat)
 
+    def skip(self, tag: str, last: int) -> asyncio.Future[int]:
+        """Store in the document of a tag that the numbers up to `last` are taken."""
+        return self._change(tag, lambda maximum, _: max(maximum, last))
+
     def _change(self, tag: str, step: Step) -> asyncio.Future[int]:
         """Replace the tag's Max with `step(Max)`, unless that is None. The future gets the new Max."""
         if not tag:

@@ -340,6 +340,7 @@ _ROWS: tuple[Route, ...] = (
     audited(Route("GET", "/databases/{db}/export", exports.get, READ)),
     Route("GET", "/databases/{db}/healthcheck", statistics.healthcheck, READ),
     Route("GET", "/databases/{db}/hilo/next", identities.next_range, WRITE),
+    Route("GET", "/databases/{db}/hilo/numbers", exports.numbers, READ),
     Route("PUT", "/databases/{db}/hilo/return", identities.return_range, WRITE),
     Route("POST", "/databases/{db}/identity/next", identities.take_next, WRITE),
     Route("POST", "/databases/{db}/identity/seed", identities.seed, WRITE),

@@ -14,7 +14,7 @@ If the targets do not catch up within FENCE_S, it lifts the fence, and tries aga
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -125,6 +125,18 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
             raise NotReady(
                 f"{target.title} cannot build the index '{name}': {reason}. Change or delete the index, or cancel."
             )
+
+
+async def _publish_numbers(shards: Shards, source: Shard, nodes: Iterable[str]) -> None:
+    """Raise NotReady unless all nodes have done that. A strong follower refuses until it has its leader's documents."""
+    failure = None
+    for node in nodes:
+        try:
+            await shards.network.send(Instance.of(source, node), "publish numbers", ())
+        except PynoriError as error:
+            failure = error
+    if failure is not None:
+        raise NotReady(f"the generated numbers cannot be copied yet: {failure.message}") from failure
 
 
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
@@ -274,12 +286,14 @@ class Resharding:
     async def _check_original(self, shard_map: ShardMap) -> None:
         """Raise CannotFinish if an unsharded database that is being converted has documents that an index wrote.
 
-        No replication link carries those, so the shards would lack them.
+        No replication link carries those, so the shards would lack them. Its generated numbers become documents.
         """
         for source in shard_map.sources:
             if source.number != ORIGINAL:
                 continue
-            for node in [node for node in source.members if node not in self._checked_nodes]:
+            nodes = [node for node in source.members if node not in self._checked_nodes]
+            await _publish_numbers(self._shards, source, nodes)
+            for node in nodes:
                 if collections := await self._shards.network.send(Instance.of(source, node), "index output", ()):
                     raise CannotFinish(
                         f"an index has written documents to {', '.join(collections)} on node {node}, and they cannot "

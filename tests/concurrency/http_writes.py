@@ -192,6 +192,7 @@ def generated_ids(caller):
     identity = caller.call("POST", "identity/next", name=name)
     (saved,) = caller.save(put(f"{name}|", note()))
     numbers = caller.get("hilo/next", tag=name)
+    caller.get("hilo/numbers")
     caller.call("PUT", "hilo/return", tag=name, end=numbers["High"], last=numbers["Low"])
     return stable([identity, saved["@id"], numbers["Low"], numbers["High"]])
 

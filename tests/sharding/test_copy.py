@@ -91,3 +91,21 @@ def test_the_folder_of_one_shard_is_not_taken_for_the_database(own_cluster, tmp_
     assert not output.exists()
     for node in own_cluster.nodes:
         node.start()
+
+
+def test_the_numbers_of_a_folder_survive_an_export_and_a_division_of_its_copy(own_cluster, tmp_path):
+    with pynori.open(tmp_path / "shop") as shop:
+        users = shop.collection("Users")
+        users.delete(users.put_many([{}, {}, {}])[-1])
+    for factor in 1, 3:
+        copy = Db(own_cluster.nodes[0].url, f"numbered{factor}")
+        run("copy", tmp_path / "shop", address(copy), "--replication-factor", factor)
+        targets = [tmp_path / f"all{factor}", tmp_path / f"one{factor}"]
+        for target, options in zip(targets, [(), ("--collection", "Users")], strict=True):
+            file = target.with_suffix(".jsonl")
+            run("export", "--url", copy.url, "--database", copy.name, "--output", file, *options)
+            run("import", file, "--folder", target, "--create")
+        run("database", "shard", "divide", copy.name, 2, "--url", copy.url)
+        for target in (*targets, address(copy)):
+            with pynori.open(target) as db:
+                assert db.collection("Users").put({}).startswith("users/4-")

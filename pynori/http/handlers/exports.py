@@ -13,6 +13,7 @@ from typing import Any
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.export.numbers import numbers_in
 from pynori.documents.export.rules import CarriedRules, History, with_member
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
@@ -62,6 +63,12 @@ async def get(request: Request) -> Response | StreamResponse:
 
     carrying = with_carried_rules(lambda: rules, pieces())
     return await read_ahead(StreamResponse(carrying, JSON_LINES), 0)  # so that a refusal sets the status
+
+
+def numbers(request: Request) -> Response:
+    """Return the highest generated numbers by tag, of a `collection`, or else all that no HiLo document has."""
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        return json_response(with_our_errors(numbers_in)(snapshot, collection_of(request)))
 
 
 def rules_for(request: Request, record: Mapping[str, Any], history: History) -> CarriedRules | None:

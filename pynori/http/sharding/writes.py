@@ -285,6 +285,7 @@ RULES: Rules = {
     "PATCH /docs": by_id("id"),
     "PUT /docs": Rule(put, "by id", forwarded_id=id_in_query),
     "GET /hilo/next": _HILO,
+    "GET /hilo/numbers": ANY_SHARD,
     "PUT /hilo/return": _HILO,
     "POST /identity/next": ANY_SHARD,
     "POST /identity/seed": ANY_SHARD,

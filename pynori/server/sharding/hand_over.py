@@ -13,13 +13,15 @@ A *fence* is the state just before the switch, in which a source holds new reque
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from itertools import starmap
 
 from pynori_core.documents import EMPTY_FRAME, add_frame
 
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
+from pynori.documents.export.numbers import numbers_in
 from pynori.errors import OperationFailed, PynoriError, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
 from pynori.runtime.system.host import disk_usage
@@ -92,6 +94,13 @@ async def index_output(opened: OpenDatabase) -> list[str]:
         collections.update(head.collection for head in heads if "FromIndex" in head.flags and not head.deleted)
         etag = heads[-1].etag
     return sorted(collections)
+
+
+async def publish_numbers(opened: OpenDatabase) -> None:
+    """Write HiLo documents for the numbers that a folder has generated. No replication link carries its positions."""
+    with closing(opened.database.snapshot()) as snapshot:
+        numbers = numbers_in(snapshot, "")
+    await asyncio.gather(*starmap(opened.database.skip_hilo, numbers.items()))
 
 
 async def adopt_vector(opened: OpenDatabase, vector: str) -> None:

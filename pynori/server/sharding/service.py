@@ -73,6 +73,7 @@ class ShardingService(Service):
         self.calls = ShardCalls(databases)
         self.calls.register("report", hand_over.report, Needs.OPEN)
         self.calls.register("index output", hand_over.index_output, Needs.OPEN)
+        self.calls.register("publish numbers", hand_over.publish_numbers, Needs.OPEN)
         self.calls.register("adopt vector", hand_over.adopt_vector, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
         self.calls.register(last_fence.CALL, hand_over.store_commits, Needs.OPEN)
