@@ -151,7 +151,7 @@ class Connected(Locked):
         self.declaring_models: dict[Declared, Model[Any]] = {}  # of the rules that are interpreted
         self._has_declared = True  # No declaration is pending.
         self._failed_rules: frozenset[Declared] = frozenset()  # Only their own collections try them again.
-        self._reported_rules: set[Declared] = set()  # They were stored once, or a call has raised their error.
+        self._reported_rules: set[Declared] = set()  # A call has raised their error since they were declared.
         # Why stored documents break a pending rule. Its check is too costly to repeat at every write.
         self._broken_rules: dict[Declared, str] = {}
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
@@ -295,6 +295,7 @@ class Connected(Locked):
             for declaration in declarations:
                 self.declarations[declaration] = False
                 self._broken_rules.pop(declaration, None)
+                self._reported_rules.discard(declaration)
             self._update_has_declared()
 
     def forget_declarations(self, declarations: Sequence[Declaration]) -> None:
@@ -346,7 +347,6 @@ class Connected(Locked):
                 raise
             with self._lock:
                 self.declarations[rule] = True
-                self._reported_rules.add(rule)
                 self._failed_rules -= {rule}
         with self._lock:
             self._update_has_declared()

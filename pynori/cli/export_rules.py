@@ -15,7 +15,7 @@ from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
 from pynori.documents.export.migrations import RECORD_PREFIX, migrations_of
-from pynori.documents.export.numbers import highest_number, highest_numbers
+from pynori.documents.export.numbers import highest_number
 from pynori.documents.export.rules import SCHEMAS
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.time_rules import EXPIRATION
@@ -62,10 +62,11 @@ def read_served_migrations(client: HttpClient, database: str) -> Catalog:
 
 
 def read_served_numbers(client: HttpClient, database: str, collection: str) -> dict[str, int]:
-    """Return what `numbers_in` does for a server's database, which may be RavenDB's, or have shards."""
-    query = {"collection": collection} if collection else {}
-    numbers = _get_optional(client, database_path(database, "/hilo/numbers", query)) or {}
-    return highest_numbers([numbers, _read_hilo_document(client, database, lower(collection)) if collection else {}])
+    """Return what `numbers_in` does for a server's database, which may be RavenDB's."""
+    numbers: dict[str, int] = _get_optional(client, database_path(database, "/hilo/numbers")) or {}
+    if not (tag := lower(collection)):
+        return numbers
+    return {tag: numbers[tag]} if tag in numbers else _read_hilo_document(client, database, tag)
 
 
 def _read_hilo_document(client: HttpClient, database: str, tag: str) -> dict[str, int]:

@@ -79,6 +79,7 @@ class HiloDatabase(SearchedDatabase, Protocol):
     async def fetch(self, id: str) -> Any: ...
     def position(self, name: str) -> int: ...
     def submit(self, batch: Batch) -> asyncio.Future[Any]: ...
+    def submit_accepted(self, batch: Batch) -> asyncio.Future[Any]: ...
 
 
 class _Change(msgspec.Struct, frozen=True):
@@ -87,6 +88,7 @@ class _Change(msgspec.Struct, frozen=True):
     tag: str
     step: Step
     result: asyncio.Future[int]  # the Max after this change
+    ignores_size_limit: bool
 
 
 class HiloRanges:
@@ -135,10 +137,10 @@ class HiloRanges:
         return self._change(tag, retreat)
 
     def skip(self, tag: str, last: int) -> asyncio.Future[int]:
-        """Store in the document of a tag that the numbers up to `last` are taken."""
-        return self._change(tag, lambda maximum, _: max(maximum, last))
+        """Store in the document of a tag that the numbers up to `last` are taken, also in a full database."""
+        return self._change(tag, lambda maximum, _: max(maximum, last), ignores_size_limit=True)
 
-    def _change(self, tag: str, step: Step) -> asyncio.Future[int]:
+    def _change(self, tag: str, step: Step, ignores_size_limit: bool = False) -> asyncio.Future[int]:
         """Replace the tag's Max with `step(Max)`, unless that is None. The future gets the new Max."""
         if not tag:
             raise InvalidArgument("a HiLo range needs a tag")
@@ -147,7 +149,7 @@ class HiloRanges:
         if key not in self._queues:
             self._queues[key] = deque()
             self._tasks[key] = loop.create_task(self._empty_queue(key))
-        change = _Change(tag, step, loop.create_future())
+        change = _Change(tag, step, loop.create_future(), ignores_size_limit)
         self._queues[key].append(change)
         return change.result
 
@@ -175,6 +177,8 @@ class HiloRanges:
         id = ID_PREFIX + tag
         if self._database.read_barrier is not None and not can_be_stored(id):
             id += "-"  # Only the change vector of a document keeps two members from giving out the same range.
+        is_accepted = any(change.ignores_size_limit for change in changes)
+        submit = self._database.submit_accepted if is_accepted else self._database.submit
         for _ in range(limits.HILO_TRIES_MAX):
             stored = await self._database.fetch(id)
             document = msgspec.json.decode(stored.json) if stored else {"@metadata": {"@collection": "@hilo"}}
@@ -191,7 +195,7 @@ class HiloRanges:
                 batch.put(id, body, stored.change_vector if stored else "")
             batch.set_position(POSITION_PREFIX + tag, changed)
             try:
-                await self._database.submit(batch)
+                await submit(batch)
                 return outcomes
             except ConcurrencyError:
                 continue

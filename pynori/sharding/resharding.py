@@ -128,7 +128,7 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
 
 
 async def _publish_numbers(shards: Shards, source: Shard, nodes: Iterable[str]) -> None:
-    """Raise NotReady unless all nodes have done that. A strong follower refuses until it has its leader's documents."""
+    """Ask all nodes before raising an error, since a strong follower refuses until it has its leader's documents."""
     failure = None
     for node in nodes:
         try:
@@ -136,7 +136,7 @@ async def _publish_numbers(shards: Shards, source: Shard, nodes: Iterable[str]) 
         except PynoriError as error:
             failure = error
     if failure is not None:
-        raise NotReady(f"the generated numbers cannot be copied yet: {failure.message}") from failure
+        raise failure
 
 
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:

@@ -56,7 +56,7 @@ class Recorder:
                     self.answer(200, {"Collections": {"People": 2, "Xs": 1}})
                 elif path.endswith("/stats"):
                     self.answer(200, {"CountOfDocumentsConflicts": recorder.conflicts})
-                elif path.endswith(("/catalog", "/config", "/indexes")):
+                elif path.endswith(("/catalog", "/hilo/numbers", "/config", "/indexes")):
                     self.answer(404, {})
                 elif path.endswith("/operations/state"):
                     self.answer(200, {"Status": "Faulted", "Result": {"Type": "X", "Message": "refused by the server"}})

@@ -95,8 +95,8 @@ def test_the_folder_of_one_shard_is_not_taken_for_the_database(own_cluster, tmp_
 
 def test_the_numbers_of_a_folder_survive_an_export_and_a_division_of_its_copy(own_cluster, tmp_path):
     with pynori.open(tmp_path / "shop") as shop:
-        users = shop.collection("Users")
-        users.delete(users.put_many([{}, {}, {}])[-1])
+        for users in map(shop.collection, ["Users", "İLLER"]):
+            users.delete(users.put_many([{}, {}, {}])[-1])
     for factor in 1, 3:
         copy = Db(own_cluster.nodes[0].url, f"numbered{factor}")
         run("copy", tmp_path / "shop", address(copy), "--replication-factor", factor)
@@ -109,3 +109,5 @@ def test_the_numbers_of_a_folder_survive_an_export_and_a_division_of_its_copy(ow
         for target in (*targets, address(copy)):
             with pynori.open(target) as db:
                 assert db.collection("Users").put({}).startswith("users/4-")
+        with pynori.open(address(copy)) as db:
+            assert db.collection("İLLER").put({}).startswith("İLLER/4-")

@@ -52,7 +52,8 @@ def refuse_nested_aliases(model: type, former_aliases: Callable[[type], Iterable
                 raise TypeError(
                     f"{owner.__name__}.{attribute} has the alias {alias!r} within {model.__name__}, which only a "
                     f"pydantic model may have there. Make {owner.__name__} a model with the same aliases and "
-                    "populate_by_name=True, which reads all stored documents."
+                    "populate_by_name=True, which reads all stored documents. If a serializer turns it into a number "
+                    "or a string, declare that return type."
                 )
 
 

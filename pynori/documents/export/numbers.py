@@ -13,6 +13,7 @@ import msgspec
 from pynori import limits
 from pynori.documents.horizons import positions_under
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX
+from pynori.letters import to_lower
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -42,6 +43,9 @@ def numbers_in(snapshot: DocumentSnapshot, collection: str) -> dict[str, int]:
     The latter has the HiLo documents, and needs only the numbers that those lack.
     """
     positions = {lower(tag): number for tag, number in positions_under(snapshot, POSITION_PREFIX)}
+    for name, *_ in snapshot.collections():  # A folder has another lower case for some Turkish and Greek letters.
+        if (own_tag := lower(to_lower(name))) != lower(name) and own_tag in positions:
+            positions[lower(name)] = max(positions[own_tag], positions.get(lower(name), 0))
     if not collection:
         return {tag: number for tag, number in positions.items() if number > _number_in_document(snapshot, tag)}
     tag = lower(collection)

@@ -66,9 +66,9 @@ async def get(request: Request) -> Response | StreamResponse:
 
 
 def numbers(request: Request) -> Response:
-    """Return the highest generated numbers by tag, of a `collection`, or else all that no HiLo document has."""
+    """Return by tag the numbers that the database has generated as a folder, and that no HiLo document has yet."""
     with closing(request.open_database().database.snapshot()) as snapshot:
-        return json_response(with_our_errors(numbers_in)(snapshot, collection_of(request)))
+        return json_response(with_our_errors(numbers_in)(snapshot, ""))
 
 
 def rules_for(request: Request, record: Mapping[str, Any], history: History) -> CarriedRules | None:

@@ -48,6 +48,12 @@ def test_asyncio_stores_a_declaration_without_a_write(url):
             if error is not None:
                 raise error
 
+    async def declare_again():
+        async with pynori.aopen(url) as db:
+            await db.collection("Users", unique=["mail"]).put({"mail": "c"})
+            await db.delete_index("Unique/Users/mail")
+            db.collection("Users", unique=["mail"])
+
     with pynori.open(url) as db:
         db.collection("Users").put_many([{"mail": "a", "city": "Ulm"}, {"mail": "b", "city": "Ulm"}])
         asyncio.run(declare("mail"))
@@ -55,6 +61,7 @@ def test_asyncio_stores_a_declaration_without_a_write(url):
             asyncio.run(declare("mail", "city", "code"))
         assert "Unique/Users/code" in db.catalog()["Users"].unique
         db.delete_index("Unique/Users/code")
+        asyncio.run(declare_again())
         with pytest.raises(KeyError):
             asyncio.run(declare("city", error=KeyError()))
         assert db.catalog()["Users"] == ({"Unique/Users/mail": ("mail",)}, {"Values/Users/age": ("age",)})
