@@ -180,10 +180,12 @@ def _broken_by(rule: UniqueRule, group: Duplicates) -> DuplicateValue:
 
 
 def remove_declaration(backend: Backend, name: str) -> bool:
-    """Remove the rule or the declared index with a name, and return whether there was one."""
+    """Remove the rule or the declared index with a name, unless a static index has it too. Return whether it did."""
     if not isinstance(name, str):
         raise InvalidArgument(f"the name of an index must be a string, got {name!r:.60}")
     if not to_lower(name).startswith((to_lower(UNIQUE_PREFIX), to_lower(INDEX_PREFIX))):
+        return False
+    if any(to_lower(index["Name"]) == to_lower(name) for index in backend.indexes()):
         return False
     declarations = [named for entry in backend.catalog().collections.values() for named in entry.declarations]
     matches = [named for named in declarations if named.name == name]

@@ -21,6 +21,15 @@ def test_declarations_are_listed_and_removed_by_name(db: pynori.Database, connec
     assert db.catalog() == {}
 
 
+def test_deleting_a_static_index_leaves_the_rule_of_the_same_name(db: pynori.Database) -> None:
+    db.collection("Orders", unique=["number"])
+    db.put_index("unique/orders/number", "from order in docs.Orders select new { order.state }")
+    db.delete_index("Unique/Orders/number")
+    assert (db.indexes(), list(db.catalog())) == ({}, ["Orders"])
+    db.delete_index("Unique/Orders/number")
+    assert db.catalog() == {}
+
+
 def test_a_rule_that_stored_documents_break_is_refused_and_leaves_nothing(db: pynori.Database) -> None:
     items = db.collection("Items")
     ids = items.put_many({"sku": min(number, 19 - number)} for number in range(11))
