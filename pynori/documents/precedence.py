@@ -158,7 +158,8 @@ class PrecedenceQueue(Locked):
                 self.leave(entry)
             elif entry.reads.is_outdated_by(writes) or reads.is_outdated_by(entry.writes):
                 blockers.append(entry)
-        return [*{self._last_writers[key] for key in self._last_writers.keys() & writes.documents}, *blockers]
+        shared_keys = sorted(self._last_writers.keys() & writes.documents)  # so that a seeded run can be repeated
+        return [*dict.fromkeys(self._last_writers[key] for key in shared_keys), *blockers]
 
     def find(self, id: str) -> Entry | None:
         """Return the entry with an id, unless it has left or expired."""
