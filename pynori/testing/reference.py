@@ -40,7 +40,7 @@ _EXPRESSIONS_PAGE = "expressions-reference.md"
 INTERNAL = {
     "Batch": {"add"}, "Database": {"backend"}, "Document": {"note", "of"},
     "Results": {"count_later", "know"}, "Scan": {"keeping", "of"},
-    "Watch": {"ask", "begin_call", "deadline_ms", "take"},
+    "Watch": {"ask", "begin_call", "take"},
 }  # fmt: skip
 
 

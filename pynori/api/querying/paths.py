@@ -527,7 +527,10 @@ def _follow_part(holders: list[Any], part: str) -> list[Any]:
             continue
         for value in _follow_part([holder], name):
             items = list(value) if isinstance(value, LISTS) else [None]
-            members += (items[int(position) :][:1] or [None]) if position else items
+            if not position:
+                members += items
+            else:
+                members.append(items[int(position)] if int(position) < len(items) else None)
     return members
 
 

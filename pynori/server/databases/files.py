@@ -37,13 +37,7 @@ from pynori.letters import to_lower
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import find_folder, owner_of, resolve
-from pynori.runtime.files.folders import (
-    PUT_ASIDE,
-    finish_removal,
-    leftovers,
-    remove_folder,
-    sync_directory,
-)
+from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
