@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator, Sequence
 from hashlib import blake2b
 from typing import Final
 
 from pynori import limits
+from pynori.documents.catalog import Catalog
 from pynori.documents.collection_operations import Order
-from pynori.documents.numbers import id_prefix
+from pynori.documents.numbers import GENERATED_FORM, id_prefix
 from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
 from pynori.text.filters import lower
 
-# In lower case, and with the suffix that chooses a shard.
-_GENERATED_FORM: Final = re.compile(r"(?P<number>[0-9]+)-[a-z]{1,4}(\$.*)?")
 _ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
 
 
@@ -33,8 +31,9 @@ async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> 
 class LostKeys:
     """Finds the documents whose chosen keys a rename would take away."""
 
-    def __init__(self, shards: Sequence[Shard], order: Order) -> None:
+    def __init__(self, shards: Sequence[Shard], order: Order, catalog: Catalog) -> None:
         self._shards = shards
+        self._has_chosen_keys = catalog.entry(order.collection).classes.has_chosen_keys
         self._order = order
         self._prefix = lower(id_prefix(order.collection))
         self._last_number = 0  # The collection is known to have given out the numbers up to this one.
@@ -55,7 +54,7 @@ class LostKeys:
 
     async def _is_generated(self, key: str) -> bool:
         """Return whether a key has a number that the database has given out. A put returns such an id in full."""
-        if (form := _GENERATED_FORM.fullmatch(key)) is None:
+        if self._has_chosen_keys or (form := GENERATED_FORM.fullmatch(key)) is None:
             return False
         if len(form["number"]) == _ETAG_DIGIT_COUNT:
             return True
@@ -64,7 +63,7 @@ class LostKeys:
         return int(form["number"]) <= self._last_number
 
 
-async def check_keys(shards: Sequence[Shard], order: Order, new_name: str) -> None:
+async def check_keys(shards: Sequence[Shard], order: Order, new_name: str, catalog: Catalog) -> None:
     """Raise InvalidArgument if a rename would take a key away, or give two documents the same one."""
     prefix = lower(id_prefix(new_name))
     owners: dict[bytes, bool] = {}  # by the digest of each key under the new name: whether its id has the prefix
@@ -82,7 +81,7 @@ async def check_keys(shards: Sequence[Shard], order: Order, new_name: str) -> No
         if is_moved:
             owners[digest] = has_prefix
 
-    lost_keys = LostKeys(shards, order)
+    lost_keys = LostKeys(shards, order, catalog)
     async for row in _rows_of(shards, order.collection, has_json=False):
         await lost_keys.refuse([row])
         note_key(row.id, is_moved=True)
