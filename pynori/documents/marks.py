@@ -7,8 +7,11 @@ clone a document, and the clone must not pass for the task's.
 from __future__ import annotations
 
 import zlib
+from typing import Final
 
 from pynori.text.filters import lower
+
+ETL_MARK: Final = "Etl-Task"  # in the metadata. A move to another collection ends it.
 
 
 def bind_mark(mark: str, id: str) -> str:

@@ -18,6 +18,7 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.client.http import RequestFailed, ServerNotReachable, database_path
+from pynori.documents.marks import ETL_MARK
 from pynori.documents.stream.readers import Departure
 from pynori.errors import Unavailable
 from pynori.etl.script import Entry
@@ -25,7 +26,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
 from pynori.etl.targets.documents import DocumentTarget
-from pynori.etl.targets.marks import MARK_FIELD, Head, Marks
+from pynori.etl.targets.marks import Head, Marks
 from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
@@ -39,7 +40,7 @@ Fields = dict[str, msgspec.Raw]
 
 _REQUEST_IDS: Final = 1_024  # how many ids are loaded in one request
 # These are compared by other rules.
-_MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries", MARK_FIELD)
+_MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries", ETL_MARK)
 _FOREIGN: Final = "the task has not written the target's document. See --unknown, or `pynori etl update --replace`."
 
 
@@ -54,7 +55,7 @@ class _BareMetadata(msgspec.Struct, forbid_unknown_fields=True):
     id: msgspec.Raw = msgspec.field(name="@id")
     change_vector: msgspec.Raw = msgspec.field(name="@change-vector")
     last_modified: msgspec.Raw = msgspec.field(name="@last-modified")
-    mark: msgspec.Raw = msgspec.field(name=MARK_FIELD, default=msgspec.Raw())
+    mark: msgspec.Raw = msgspec.field(name=ETL_MARK, default=msgspec.Raw())
 
 
 _decode_bare = msgspec.json.Decoder(_BareMetadata).decode

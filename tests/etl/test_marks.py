@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+import pynori
 from pynori.cli import exit_codes
 from tests.etl.conftest import Db
 from tests.etl.test_documents import carried, feed, give_everything, intercept, target  # noqa: F401
@@ -40,6 +41,26 @@ def test_a_document_that_the_target_stores_later_is_neither_replaced_nor_repaire
     assert copy.documents() == db.documents() | {"orders/2": {"by": "target"}}
     assert etl(db, "verify", "--repair", "--unknown=delete").exit_code == 0
     assert copy.documents() == db.documents() and not db.failures()
+
+
+def move_by_migration(database):
+    def move(order, step):
+        step.move(order.id, collection="Kept", full_ids=True)
+
+    database.migrate([pynori.Migration("keep", "Orders", move)])
+
+
+@pytest.mark.parametrize(
+    "move", [lambda database: database.collection("Orders").rename("Kept", full_ids=True), move_by_migration]
+)
+def test_a_copy_that_the_target_has_moved_is_no_longer_the_task_s(db, copy, move):
+    with pynori.open(copy.url) as database:
+        move(database)
+        db.delete("orders/1")
+        db.put("orders/2", by="source")
+        db.settle()
+        etl(db, "verify", "--repair")
+        assert list(database.collection("Kept")) == list(database.collection("Orders")) == [{"by": "source"}]
 
 
 def test_a_task_that_may_replace_takes_over_a_foreign_document(db, copy):

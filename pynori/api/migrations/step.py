@@ -18,6 +18,7 @@ from pynori.api.migrations.workspace import Copy, Move, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.documents.collection_names import FORMER_COLLECTIONS
+from pynori.documents.marks import ETL_MARK
 from pynori.documents.numbers import id_prefix
 from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
 
@@ -163,6 +164,7 @@ class MigrationStep:
         else:
             self.delete(id)
         if folded(collection) != folded(source.collection):
+            document.metadata.pop(ETL_MARK, None)
             self._workspace.moves.append(Move(source.id, source.collection, target.id, collection))
         _place(document, target, collection)
         return target.id

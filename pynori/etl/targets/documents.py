@@ -20,6 +20,7 @@ from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.documents.contents import read_chunk
 from pynori.documents.handovers import Handovers
+from pynori.documents.marks import ETL_MARK
 from pynori.documents.stream.readers import Departure
 from pynori.errors import (
     Conflict,
@@ -37,7 +38,7 @@ from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
-from pynori.etl.targets.marks import MARK_FIELD, Guard, Head, Marks
+from pynori.etl.targets.marks import Guard, Head, Marks
 from pynori.etl.targets.return_tasks import find_harmful_return_task, is_own_cluster
 from pynori.letters import to_lower
 from pynori.runtime.net.address import is_secure, without_users
@@ -329,7 +330,7 @@ class DocumentTarget(HalvingTarget):
                         pending = []
                         size_bytes = 0
                     if marks.are_used and command["Type"] == "PUT":
-                        command["Document"][METADATA][MARK_FIELD] = marks.of(command["Id"])
+                        command["Document"][METADATA][ETL_MARK] = marks.of(command["Id"])
                     size_bytes += _encode_objects(command)
                     pending.append(_Pending(entry[0], command))
             refusals.append(self._send(snapshot, marks, pending, entries))

@@ -14,14 +14,13 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.documents.marks import bind_mark
+from pynori.documents.marks import ETL_MARK, bind_mark
 from pynori.etl.ownership import MARK, may_replace
 from pynori.etl.source import Change
 from pynori.etl.targets.base import Blocked, Refused, Setting
 from pynori.etl.targets.commands import Command, delete_command
 from pynori.text.filters import lower
 
-MARK_FIELD: Final = "Etl-Task"  # of the metadata
 ADVICE: Final = "Delete it there, or run `pynori etl update --replace`, and retry."
 _GENERATED_ID: Final = re.compile(r".+/(\d+-)?\d+", re.DOTALL)
 
@@ -32,7 +31,7 @@ class Head(msgspec.Struct, gc=False):
     id: str = msgspec.field(name="@id")
     collection: str = msgspec.field(name="@collection", default="@empty")
     change_vector: str | None = msgspec.field(name="@change-vector", default=None)
-    mark: Any = msgspec.field(name=MARK_FIELD, default=None)
+    mark: Any = msgspec.field(name=ETL_MARK, default=None)
     attachments: Any = msgspec.field(name="@attachments", default=None)
     counters: Any = msgspec.field(name="@counters", default=None)
     series: Any = msgspec.field(name="@timeseries", default=None)

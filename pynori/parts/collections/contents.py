@@ -19,6 +19,7 @@ from pynori_core.writer import copy_batch, encode_claims
 from pynori import limits
 from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.database import Database
+from pynori.documents.marks import ETL_MARK
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX
 from pynori.documents.revisions import members_of
 from pynori.documents.trial import try_batch
@@ -65,11 +66,11 @@ class Survey(NamedTuple):
     conflicts: dict[str, str]  # for each collection with conflicts, the id of one
 
 
-def with_metadata(json: bytes, added: dict[str, Any]) -> bytes:
-    """Return the JSON with which a stored document is put again, with some more metadata."""
+def with_metadata(json: bytes, added: dict[str, Any], removed: Sequence[str] = ()) -> bytes:
+    """Return the JSON with which a stored document is put again, with some more metadata and some less."""
     members = members_of(json)
     metadata = members_of(members.get("@metadata", b"{}"))
-    kept = {name: value for name, value in metadata.items() if name not in _OF_ONE_VERSION}
+    kept = {name: value for name, value in metadata.items() if name not in _OF_ONE_VERSION and name not in removed}
     return msgspec.json.encode({**members, "@metadata": kept | added})
 
 
@@ -82,7 +83,7 @@ def batch_of_moves(rows: Sequence[Row], new_name: str) -> Batch:
         names = msgspec.json.decode(metadata.get(FORMER_COLLECTIONS, b"[]"))
         earlier_names = [name for name in names if name != row.collection] if isinstance(names, list) else []
         added = {"@collection": new_name, FORMER_COLLECTIONS: [*earlier_names, row.collection]}
-        batch.put(row.id, with_metadata(row.json, added), row.change_vector)
+        batch.put(row.id, with_metadata(row.json, added, removed=(ETL_MARK,)), row.change_vector)
     return batch
 
 
