@@ -242,11 +242,11 @@ class CollectionModel[T](ClassModel[T], Locked):
         members = super().dump(value)
         return members if self.owns_unmarked or not isinstance(value, self._classes) else self._marked(members)
 
-    def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
+    def with_changes(self, baseline: Baseline, value: T, after: Members, id: str, is_new: bool = False) -> Members:
         self.prepare(writes=True)
         if is_new:
             self._admit(value)
-        return super().with_changes(baseline, value, id, is_new)
+        return super().with_changes(baseline, value, after, id, is_new)
 
     def members(self, value: Any) -> Members:
         self.prepare_to_store()

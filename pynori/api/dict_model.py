@@ -210,12 +210,11 @@ class Model[T]:
         differing = (text for name, text in written.items() if members.get(name) != text and name != METADATA)
         return layout_of(value) if any(b"{" in bytes(text) for text in differing) else None
 
-    def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
+    def with_changes(self, baseline: Baseline, value: T, after: Members, id: str, is_new: bool = False) -> Members:
         """Return the stored properties, merged with whatever has changed in a value since it was read.
 
-        `is_new` says that the value is not the object that was read, but one that replaces it.
+        `after` is the value's `dump`. `is_new` says that it is not the object that was read, but one that replaces it.
         """
-        after = self.dump(value)
 
         def merge(stored: Members) -> Members:
             current = Baseline(stored, baseline.before, baseline.layout)

@@ -130,7 +130,7 @@ class Documents[T]:
 
     def other_id_of(self, key: Key) -> str:
         """Return the id that should be free when a key gets a new document, or ""."""
-        return keys.other_id_of(self.prefix, key) or self.twin_of(self.id_of(key))
+        return keys.other_id_of(self.prefix, key) or self.twin_of(keys.id_of(self.prefix, key))
 
     def with_twin(self, put: Command) -> Command:
         """Return a put for `twins.write`. A tagged id needs no check, since its generator has skipped the twins."""
@@ -492,7 +492,7 @@ class Documents[T]:
             baseline = Baseline(members, before, model.layout(value, members, before))
             metadata_before = _metadata_of(value)
             result = _result_of(change, value, model)
-            members = model.with_changes(baseline, result, stored.id, is_new=result is not value)
+            members = model.with_changes(baseline, result, model.dump(result), stored.id, is_new=result is not value)
             if isinstance(result, Document):
                 replaced = value.metadata if isinstance(value, Document) else {}
                 after = replaced if result is value else replacing_metadata(result, replaced)

@@ -29,7 +29,7 @@ from pynori.api.collection import Collection, collection_of, home_of, several
 from pynori.api.computed import Computed
 from pynori.api.connected import Connected, note_version, running_transactions
 from pynori.api.deferred_updates import DeferredUpdates, Update
-from pynori.api.document import Document
+from pynori.api.document import Document, Members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
@@ -743,11 +743,11 @@ class Session:
             for tracked in changed:
                 _call(self.hooks.after_save, tracked.event())
 
-    def _write_changes(self, commits: SessionCommits, changed: list[Tracked]) -> None:
+    def _write_changes(self, commits: SessionCommits, states: dict[Tracked, Members | None]) -> None:
         """Try the write of a save once."""
-        changed = changed + self._deferred.apply_to_latest()
+        changed = [*states, *self._deferred.apply_to_latest()]
         deletes = [command for command, _ in self._deleted.values()]
-        puts = [tracked.prepare_put() for tracked in changed]
+        puts = [tracked.prepare_put(states.get(tracked)) for tracked in changed]
         commands = deletes + [put.command for put in puts]
         results = self._unconfirmed.commit(commits, commands, self._first_read)
         self._undo_log.clear()
@@ -773,10 +773,17 @@ class Session:
         if self._first_read or self._query_guards:
             self._commits().commit([], self._first_read)
 
-    def _changed(self) -> list[Tracked]:
-        """Return the objects to write. Writing those of an unconfirmed save makes it fail if it arrives late."""
-        unconfirmed = self._unconfirmed.versions
-        return [tracked for key, tracked in self._tracked.items() if tracked.has_changed or key in unconfirmed]
+    def _changed(self) -> dict[Tracked, Members | None]:
+        """Return the objects to write, each with its `changed_state`.
+
+        Writing those of an unconfirmed save makes it fail if it arrives late.
+        """
+        states = {}
+        for key, tracked in self._tracked.items():
+            state = tracked.changed_state()
+            if state is not None or key in self._unconfirmed.versions:
+                states[tracked] = state
+        return states
 
 
 class _Scope:

@@ -116,7 +116,12 @@ class Tracked:
 
     @property
     def has_changed(self) -> bool:
-        return self._is_assigned or self._state() != self._saved
+        return self.changed_state() is not None
+
+    def changed_state(self) -> Members | None:
+        """Return the present state for `prepare_put`, or None if there is nothing to save."""
+        state = self._state()
+        return state if self._is_assigned or state != self._saved else None
 
     def differences(self) -> Differences:
         before = self._saved or {METADATA: msgspec.Raw(b"{}")}
@@ -130,30 +135,30 @@ class Tracked:
     def event(self) -> DocumentEvent:
         return DocumentEvent(self.id, self.value, self.metadata)
 
-    def prepare_put(self) -> Put:
-        """Return the put that saves the object.
+    def prepare_put(self, state: Members | None = None) -> Put:
+        """Return the put that saves the object. An earlier result of `changed_state` spares one encoding.
 
         An asyncio save may run in a thread while a task edits the object. The object is then encoded again.
         """
+        state = state or self._state()
         for _ in range(_ENCODINGS_MAX - 1):
-            state = self._state()
             try:
                 put = self._put(state)
             except DocumentDoesNotFit:
-                if self._state() == state:
+                if (later_state := self._state()) == state:
                     raise
-                continue
-            if self._state() == state:
-                return put
-        state = self._state()  # It is taken first, so that a further edit still counts as a change.
-        return self._put(state)
+            else:
+                if (later_state := self._state()) == state:
+                    return put
+            state = later_state
+        return self._put(state)  # The state was taken first, so a further edit still counts as a change.
 
     def _put(self, state: Members) -> Put:
-        command = self._command()
+        command = self._command(state)
         assert command.body is not None
         return Put(command, state, self.collection.model.layout(self.value, command.body, state))
 
-    def _command(self) -> Command:
+    def _command(self, state: Members) -> Command:
         model = self.collection.model
         if self._saved is None:
             source = self._metadata_source
@@ -163,26 +168,28 @@ class Tracked:
             members = model.members(self.value) | {METADATA: carried}
             put = self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
             return self.collection.with_twin(put)
-        members = self._members()
+        after = state.copy()
+        metadata_now = after.pop(METADATA)
+        members = self._members(after)
         metadata = self._stored_metadata
-        if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:
+        if metadata_now != self._saved[METADATA]:
             metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
         keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved[METADATA])) == expiry_in(self.metadata)
         body = body_of(members | {METADATA: metadata}, self.collection.name)
         return Command(self.id, body, self.expected, keeps_expiry=keeps_expiry)
 
-    def _members(self) -> Members:
-        """Return the properties to store for the object as it is now."""
-        model = self.collection.model
+    def _members(self, after: Members) -> Members:
+        """Return the properties to store for the object, whose `dump` is `after`."""
         if (baseline := self._baseline) is None:
-            return model.dump(self.value)
-        return model.with_changes(baseline, self.value, self.id, is_new=self.value is not self._baseline_value)
+            return after
+        is_new = self.value is not self._baseline_value
+        return self.collection.model.with_changes(baseline, self.value, after, self.id, is_new)
 
     def _unchecked_members(self) -> Members:
         """As `_members`, but also for an object that is not valid, since an update may be about to repair it."""
         after = self.collection.model.dump(self.value)
         try:
-            return self._members()
+            return self._members(after)
         except DocumentDoesNotFit:
             return after if self._baseline is None else self._baseline.merged(after, self.value)
 
