@@ -36,7 +36,6 @@ from pynori.api.long_writes import current_long_write, next_transaction
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.unanswered import is_refusal
 from pynori.api.values import to_json
-from pynori.documents.numbers import GENERATED_FORM
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
@@ -490,8 +489,6 @@ class BulkPut:
         fits = len(prefix.encode(errors="replace")) + max(map(len, names)) <= limits.ID_SIZE_BYTES_MAX
         if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
             return [], {}
-        if "-" in joined and any(map(GENERATED_FORM.fullmatch, names)):
-            self._documents.note_chosen_keys()
         ids = list(map(self._documents.id_of, names)) if "/" in joined else [prefix + name for name in names]
         if ids == names:
             if self._column in ID_COLUMNS:

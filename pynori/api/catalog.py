@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from pynori import limits
 from pynori.api.backend import Backend
-from pynori.api.chosen_keys import ChosenKeys
 from pynori.api.documents import Documents
 from pynori.api.former_names import FormerNames
 from pynori.api.models import DICTS
@@ -65,11 +64,8 @@ def index_of(documents: Documents[Any], given: str | Field | Sequence[str | Fiel
     return index
 
 
-def declare(database: Connected, declaration: Declaration | FormerNames | ChosenKeys) -> None:
+def declare(database: Connected, declaration: Declaration | FormerNames) -> None:
     """Store a declaration unless the catalog has it. Raises DuplicateValue if stored documents break a new rule."""
-    if isinstance(declaration, ChosenKeys):
-        declaration.store(database.backend)
-        return
     collection = declaration.collection
     entry = database.backend.catalog(collection).entry(collection)
     if isinstance(declaration, DeclaredIndex):

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pynori.api.backend import Backend, Command, Transaction
-from pynori.api.chosen_keys import ChosenKeys
 from pynori.api.classes import Classes, Searches
 from pynori.api.former_names import FormerNames
 from pynori.api.names import folded, is_possible_id
@@ -44,8 +43,7 @@ if TYPE_CHECKING:
     from pynori.api.query_guards import QueryGuards
     from pynori.documents.catalog import Declaration
 
-type Declared = Declaration | FormerNames | ChosenKeys
-_FOR_WRITES = (FormerNames, ChosenKeys)  # These matter only to a program that writes.
+type Declared = Declaration | FormerNames
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
 NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
@@ -203,7 +201,7 @@ class Connected(Locked):
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        pending = [declared for declared in self.pending_declarations() if not isinstance(declared, _FOR_WRITES)]
+        pending = [declared for declared in self.pending_declarations() if not isinstance(declared, FormerNames)]
         return reconnect, (self.backend.current_location(), self.options, pending, self.backend.identity())
 
     def running_transaction(self) -> Running | None:
@@ -357,7 +355,7 @@ class Connected(Locked):
         """Store the rules and indexes whose outcome the program has not learned. Raises the first error."""
         errors = []
         for rule in self.pending_declarations() if self.is_open else ():
-            if isinstance(rule, _FOR_WRITES) or rule in self._reported_rules:
+            if isinstance(rule, FormerNames) or rule in self._reported_rules:
                 continue
             try:
                 with declaring_early(has_rules=isinstance(rule, UniqueRule)):

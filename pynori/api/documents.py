@@ -16,7 +16,6 @@ import msgspec
 
 from pynori.api import edits, keys, queries
 from pynori.api.backend import Command, Edited, Load
-from pynori.api.chosen_keys import ChosenKeys
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import (
@@ -43,7 +42,7 @@ from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
-from pynori.documents.numbers import GENERATED_FORM, id_prefix
+from pynori.documents.numbers import id_prefix
 from pynori.documents.prefixes import twin_of
 from pynori.errors import CollectionMismatch, DocumentDoesNotExist, InvalidArgument, InvalidJson
 
@@ -76,14 +75,7 @@ class Documents[T]:
     # ---- ids
 
     def id_of(self, key: Key) -> str:
-        if isinstance(key, str) and GENERATED_FORM.fullmatch(key):
-            self.note_chosen_keys()
         return keys.id_of(self.prefix, key)
-
-    def note_chosen_keys(self) -> None:
-        """Have the catalog record before the next write that the program uses keys that look generated."""
-        if self.name and (chosen := ChosenKeys(self.name)) not in self.database.declarations:
-            self.database.note_declarations([chosen])
 
     def ids_for(self, key: Key) -> tuple[str, ...]:
         return ids_for(self.prefix, key)
@@ -130,7 +122,7 @@ class Documents[T]:
 
     def other_id_of(self, key: Key) -> str:
         """Return the id that should be free when a key gets a new document, or ""."""
-        return keys.other_id_of(self.prefix, key) or self.twin_of(keys.id_of(self.prefix, key))
+        return keys.other_id_of(self.prefix, key) or self.twin_of(self.id_of(key))
 
     def with_twin(self, put: Command) -> Command:
         """Return a put for `twins.write`. A tagged id needs no check, since its generator has skipped the twins."""

@@ -128,7 +128,6 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     former_bases: tuple[str, ...] = ()  # the names of those that a declaration has replaced
     marks: tuple[str, ...] = ()  # of the other classes that may be stored
     former_names: tuple[FormerName, ...] = ()
-    has_chosen_keys: bool = False  # A program or an import has used a key that looks like a generated one.
 
     @property
     def base_names(self) -> tuple[str, ...]:
@@ -161,7 +160,6 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
             distinct((*self.former_bases, *other.former_bases)),
             distinct((*self.marks, *other.marks)),
             distinct((*self.former_names, *other.former_names)),
-            self.has_chosen_keys or other.has_chosen_keys,
         )
 
     def _is_related_but_other(self, other: ClassRecord) -> bool:

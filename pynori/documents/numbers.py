@@ -10,7 +10,6 @@ length, as `users/1234` has.
 
 from __future__ import annotations
 
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import lru_cache
@@ -24,8 +23,6 @@ ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the 
 POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.
 # This position is 1 in a restored database. Its original may have given out any number since the backup.
 RESTORED_POSITION = "restored"
-# The key of a generated id, such as `12-C`, with the suffix that chooses a shard. A program may choose such a key too.
-GENERATED_FORM = re.compile(r"(?P<number>[0-9]+)-[a-zA-Z]{1,4}(\$.*)?")
 NEAR_TRIES = 1_000  # After this many taken numbers, the search doubles its window at each step.
 LOADED_AT_ONCE_MAX = 128  # Up to this many ids, loading them all is faster than a search by prefixes.
 MEASURED_BLOCK_SIZE_MIN = 100  # A smaller block is loaded, whatever the lengths of the ids with its prefix.

@@ -16,7 +16,7 @@ from enum import Enum
 from pynori import limits
 from pynori.documents.export.numbers import highest_number
 from pynori.documents.export.versions import is_archived
-from pynori.documents.numbers import GENERATED_FORM, ID_PREFIX, id_prefix
+from pynori.documents.numbers import ID_PREFIX, id_prefix
 from pynori.documents.prefixes import are_same_ids, twin_of
 from pynori.importer.contents import collection_of, content_digest, is_same_document, merged, with_ttl
 from pynori.importer.documents import DocumentMaker, Rejected
@@ -162,8 +162,6 @@ class Admission:
             return step
         if self.maker.bare_id:
             self._bare_ids[index] = self.maker.bare_id
-            if GENERATED_FORM.fullmatch(self.maker.bare_id):
-                self.maker.rules.with_chosen_keys.add(collection_of(step.body))
         if self.maker.loses_key and not self._options.full_ids:
             self._keyless.add(index)
         step.is_done = index < self._earlier.confirmed_count

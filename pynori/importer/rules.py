@@ -12,11 +12,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import reduce
 
 from pynori.documents.catalog import Catalog, CatalogEntry, PastMigrations
-from pynori.documents.classes import ClassRecord
 from pynori.documents.collection_names import MIGRATIONS
 from pynori.documents.export.arrivals import Arrival
 from pynori.documents.export.migrations import RecordedMigrations, with_recorded
@@ -79,7 +77,6 @@ class FileRules:
         self._numbers: dict[str, int] = {}  # the highest that the source has generated, by tag
         self._migrations = Catalog()
         self.histories = _Histories()
-        self.with_chosen_keys: set[str] = set()  # the collections with keys that look generated, in lower case
         self._sources: set[str] = set()  # the collections that the rows name, in lower case
 
     def add(self, member: bytes, line: int) -> None:
@@ -226,15 +223,6 @@ def store_migrations(rules: FileRules, options: ImportOptions, target: Target) -
         except Refused as error:
             if not options.no_rules:
                 raise BrokenFile(str(error)) from None
-
-
-def store_chosen_keys(rules: FileRules, target: Target) -> None:
-    """Have the target record which collections get keys that look generated, for the check of a rename."""
-    if rules.with_chosen_keys:
-        entry = CatalogEntry(classes=ClassRecord(has_chosen_keys=True))
-        catalog = Catalog(collections=dict.fromkeys(rules.with_chosen_keys, entry))
-        with suppress(Refused):  # A target without a catalog, such as RavenDB, renames nothing.
-            target.import_rules(RulesOrder(CarriedRules(catalog=catalog)))
 
 
 def store_numbers(rules: FileRules, target: Target) -> None:

@@ -27,14 +27,7 @@ from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.resume import Place, Resume
 from pynori.importer.rows import EMPTY, BrokenFile, Row, batches, excerpt
-from pynori.importer.rules import (
-    check_history,
-    check_rules,
-    store_chosen_keys,
-    store_migrations,
-    store_numbers,
-    store_rules,
-)
+from pynori.importer.rules import check_history, check_rules, store_migrations, store_numbers, store_rules
 from pynori.importer.scratch import IdSet
 from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
@@ -90,7 +83,6 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             if rules := admission.maker.rules.chosen():
                 check_rules(rules, reader.options, plan, target, place.cover)
             store_migrations(admission.maker.rules, reader.options, target)
-            store_chosen_keys(admission.maker.rules, target)
             observer.begun()
             for note in filter(None, [*reader.facts(), resume.note, *admission.maker.notes()]):
                 observer.note(note)

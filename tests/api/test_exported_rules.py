@@ -351,16 +351,3 @@ def test_a_salvage_reports_a_half_done_rename(tmp_path, monkeypatch):
         db.put("@migrations/@renames/Parts/@to/Items/@mark", mark, collection="@migrations")
     result = CliRunner().invoke(cli, ["salvage", "source", "--out", "rescued.jsonl"])
     assert result.exit_code == 8 and "half done" in Path("rescued.jsonl.lost.txt").read_text()
-
-
-def test_an_import_and_an_export_keep_a_rename_from_taking_chosen_keys_for_generated_ones(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    with pynori.open("source") as db:
-        db.collection("Seats").put_many([{}, {}, {}])
-    Path("seats.csv").write_text("seat,guest\n2-C,ada\n")
-    run("import", "seats.csv", "--folder", "source", "--collection", "Seats", "--id-field", "seat")
-    run("export", "--folder", "source", "--output", "all.jsonl")
-    run("import", "all.jsonl", "--folder", "target", "--create")
-    for folder in "source", "target":
-        with pynori.open(folder) as db, pytest.raises(InvalidArgument, match="full_ids=True"):
-            db.collection("Seats").rename("Places")

@@ -150,8 +150,7 @@ def _matters(entry: CatalogEntry) -> bool:
     """Return whether an entry has more than a class without relatives, which the next put records again."""
     classes = entry.classes
     has_relatives = len(classes.bases) > 1 or classes.ancestors or classes.former_bases or classes.marks
-    has_history = classes.former_names or classes.has_chosen_keys or entry.migrations.names
-    return bool(entry.declarations or has_relatives or has_history)
+    return bool(entry.declarations or classes.former_names or has_relatives or entry.migrations.names)
 
 
 def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:

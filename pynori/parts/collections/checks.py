@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+import re
+from collections.abc import AsyncIterator, Collection, Sequence
 from hashlib import blake2b
 from typing import Final
 
 from pynori import limits
-from pynori.documents.catalog import Catalog
 from pynori.documents.collection_operations import Order
-from pynori.documents.numbers import GENERATED_FORM, id_prefix
+from pynori.documents.numbers import id_prefix
 from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
 from pynori.text.filters import lower
 
+# With the suffix that chooses a shard.
+_GENERATED_FORM: Final = re.compile(r"(?P<number>[0-9]+)-(?P<tag>[A-Z]{1,4})(\$.*)?")
+_RESTORED_TAG_LENGTH: Final = 4  # of the random tag of a restored database (`unique_id_tag`)
 _ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
 
 
@@ -31,9 +34,9 @@ async def _rows_of(shards: Sequence[Shard], collection: str, has_json: bool) -> 
 class LostKeys:
     """Finds the documents whose chosen keys a rename would take away."""
 
-    def __init__(self, shards: Sequence[Shard], order: Order, catalog: Catalog) -> None:
+    def __init__(self, shards: Sequence[Shard], order: Order, node_tags: Collection[str]) -> None:
         self._shards = shards
-        self._has_chosen_keys = catalog.entry(order.collection).classes.has_chosen_keys
+        self._node_tags = node_tags
         self._order = order
         self._prefix = lower(id_prefix(order.collection))
         self._last_number = 0  # The collection is known to have given out the numbers up to this one.
@@ -43,27 +46,29 @@ class LostKeys:
         if self._order.has_full_ids:
             return
         for row in rows:
-            id = lower(row.id)
-            if id.startswith(self._prefix) and not await self._is_generated(id.removeprefix(self._prefix)):
+            key = row.id[len(self._prefix) :]
+            if lower(row.id).startswith(self._prefix) and not await self._is_generated(key):
                 raise InvalidArgument(
-                    f"rename() keeps the ids, so the key '{row.id[len(self._prefix) :]}' would not find '{row.id}' in "
+                    f"rename() keeps the ids, so the key '{key}' would not find '{row.id}' in "
                     f"'{self._order.new_name}', and a put under it would create a second document. If your programs "
                     "use only full ids, and no class with an integer or a UUID as its id, pass full_ids=True. To keep "
                     f"the keys, keep the name, as in db.collection(NewClass, {self._order.collection!r})."
                 )
 
     async def _is_generated(self, key: str) -> bool:
-        """Return whether a key has a number that the database has given out. A put returns such an id in full."""
-        if self._has_chosen_keys or (form := GENERATED_FORM.fullmatch(key)) is None:
+        """Return whether a key has a number and a tag that the database gives out. A put returns its id in full."""
+        if (form := _GENERATED_FORM.fullmatch(key)) is None:
             return False
         if len(form["number"]) == _ETAG_DIGIT_COUNT:
             return True
+        if form["tag"] not in self._node_tags and len(form["tag"]) != _RESTORED_TAG_LENGTH:
+            return False
         if int(form["number"]) > self._last_number:
             self._last_number = max([await shard.last_number(self._prefix[:-1]) for shard in self._shards])
         return int(form["number"]) <= self._last_number
 
 
-async def check_keys(shards: Sequence[Shard], order: Order, new_name: str, catalog: Catalog) -> None:
+async def check_keys(shards: Sequence[Shard], order: Order, new_name: str, node_tags: Collection[str]) -> None:
     """Raise InvalidArgument if a rename would take a key away, or give two documents the same one."""
     prefix = lower(id_prefix(new_name))
     owners: dict[bytes, bool] = {}  # by the digest of each key under the new name: whether its id has the prefix
@@ -81,7 +86,7 @@ async def check_keys(shards: Sequence[Shard], order: Order, new_name: str, catal
         if is_moved:
             owners[digest] = has_prefix
 
-    lost_keys = LostKeys(shards, order, catalog)
+    lost_keys = LostKeys(shards, order, node_tags)
     async for row in _rows_of(shards, order.collection, has_json=False):
         await lost_keys.refuse([row])
         note_key(row.id, is_moved=True)

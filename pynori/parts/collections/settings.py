@@ -117,7 +117,6 @@ def copy_classes(record: Record, old_name: str, new_name: str, is_merge: bool) -
     """Give the new name the classes of the old one. Raises InvalidArgument if a merge would mix them up."""
     catalog = catalog_of(record)
     moved, present = catalog.entry(old_name).classes, catalog.entry(new_name).classes
-    moved = replace(moved, has_chosen_keys=present.has_chosen_keys)  # The moved ids have no keys there.
     if is_merge:  # The documents that are there need not be of the base class of the others.
         if not present.bases:
             moved.refuse_default_of_relative(new_name)
@@ -141,8 +140,7 @@ def move_rules(record: Record, old_name: str, new_name: str, lent_names: tuple[s
     names = (*lent_names, *(index.name for index in catalog_of(record).entry(old_name).indexes))
     catalog = catalog_of({**record, **changed})
     classes = catalog.entry(old_name).classes
-    kept = ClassRecord(has_chosen_keys=classes.has_chosen_keys)  # A running program does not record that again.
-    removal = CatalogChange(old_name, removed=names, classes=kept, replaced_classes=classes)
+    removal = CatalogChange(old_name, removed=names, classes=ClassRecord(), replaced_classes=classes)
     emptied = catalog.after(removal).without_migrations(lambda key: key == to_lower(old_name))
     changed |= _catalog_field({**record, **changed}, emptied)
     if schema_of(record, old_name) is not None:

@@ -4,7 +4,6 @@ from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 
-import pandas as pd
 import pytest
 
 import pynori
@@ -180,11 +179,6 @@ def test_a_merge_does_not_bring_a_rule_over_duplicates_in_the_target(db):
         db.delete(rival)
 
 
-@dataclass
-class Seat:
-    id: str
-
-
 def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
     seats = db.collection("Seats")
     seats.put({"guest": "ada"}, id="12-F")
@@ -192,40 +186,15 @@ def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
         seats.rename("Places")
 
 
-def put_in_session(db, seats):
-    with db.session() as session:
-        session.put({}, id="2-A", collection=seats)
-        session.save()
-
-
-def put_in_batch(db, seats):
-    with db.batch() as batch:
-        seats.put({}, id="2-A", batch=batch)
-
-
-SEAT_WRITES = {
-    "put": lambda db, seats: seats.put({}, id="2-A"),
-    "insert": lambda db, seats: seats.insert({}, id="2-A"),
-    "column": lambda db, seats: seats.put_many([{"seat": "2-A"}], id="seat"),
-    "table": lambda db, seats: seats.put_many(pd.DataFrame({"seat": ["2-A"]}), id="seat"),
-    "objects": lambda db, seats: db.collection(Seat).put_many([Seat("2-A")]),
-    "session": put_in_session,
-    "batch": put_in_batch,
-}
-
-
-@pytest.mark.parametrize("write", SEAT_WRITES.values(), ids=SEAT_WRITES)
-def test_a_rename_knows_a_chosen_key_whose_number_was_given_out(db, connect, write):
+@pytest.mark.parametrize("key", ["2-F", "2-a", "2-AB"])
+def test_a_rename_does_not_take_a_key_with_the_tag_of_no_node_for_a_generated_one(db, key):
     seats = db.collection("Seats")
     db.delete(seats.put_many([{}, {}, {}])[1])
-    write(db, seats)
-    with pytest.raises(InvalidArgument, match="full_ids=True"):
-        connect().collection("Seats").rename("Places")
-    assert seats.rename("Places", full_ids=True) == 3
-    db.collection("Places").drop()
-    write(db, seats)
-    with pytest.raises(InvalidArgument, match="full_ids=True"):
+    seats.put({"guest": "ada"}, id=key)
+    with pytest.raises(InvalidArgument, match=f"'{key}'.*full_ids=True"):
         seats.rename("Places")
+    seats.delete(key)
+    assert seats.rename("Places") == 2
 
 
 def test_a_rule_binds_the_collection_that_takes_the_place_of_a_renamed_one(db):
