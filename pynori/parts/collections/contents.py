@@ -19,8 +19,8 @@ from pynori_core.writer import copy_batch, encode_claims
 from pynori import limits
 from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.database import Database
+from pynori.documents.export.numbers import numbers_in
 from pynori.documents.marks import ETL_MARK
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX
 from pynori.documents.revisions import members_of
 from pynori.documents.trial import try_batch
 from pynori.documents.unique_reports import first_duplicate
@@ -154,9 +154,8 @@ class Contents:
 
     async def _last_number(self, tag: str) -> int:
         """Return the highest number that HiLo or a folder may have put into an id with this tag."""
-        rows = [row for row in await self._by_prefix(ID_PREFIX + tag) if lower(row.id) == lower(ID_PREFIX + tag)]
-        number = msgspec.json.decode(rows[0].json).get("Max") if rows else None
-        return max(self._database.position(POSITION_PREFIX + tag), number if isinstance(number, int) else 0)
+        with closing(self._database.snapshot()) as snapshot:
+            return max(with_our_errors(numbers_in)(snapshot, tag).values(), default=0)
 
     async def _check_rules(self, names: Sequence[str]) -> None:
         """Raise DuplicateValue if the writer knows of two documents in one of these collections that break a rule."""

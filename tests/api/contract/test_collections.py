@@ -197,6 +197,13 @@ def test_a_rename_does_not_take_a_key_with_the_tag_of_no_node_for_a_generated_on
     assert seats.rename("Places") == 2
 
 
+@pytest.mark.parametrize("name", ["İLLER", "ΟΔΟΣ"])
+def test_a_rename_knows_the_numbers_of_a_name_with_two_lower_cases(db, name):
+    id = db.collection(name).put({})
+    assert db.collection(name).rename("Places") == 1
+    assert db.collection("Places").put({}).partition("/")[2] != id.partition("/")[2]
+
+
 def test_a_rule_binds_the_collection_that_takes_the_place_of_a_renamed_one(db):
     goods = db.collection("Goods", unique=["sku"])
     goods.put({"sku": "a"})
