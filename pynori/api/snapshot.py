@@ -16,6 +16,7 @@ from pynori import limits
 from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
+from pynori.api.keys import is_same_id
 from pynori.api.records import Item, Stored
 from pynori.documents.conflict_check import require_no_conflicts
 from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
@@ -133,7 +134,7 @@ class _Matches:
 def scan_exactly(
     begin: Callable[[int, int | None], Scan[Document]], prefix: str | None, skip: int, limit: int | None
 ) -> Scan[Document]:
-    """Return a scan whose prefix is case-sensitive after its first slash, as keys are. The store ignores case.
+    """Return a scan whose prefix is case-sensitive where it reaches into a key. The store ignores case.
 
     `begin` takes the number of documents to skip, and the limit.
     """
@@ -142,7 +143,8 @@ def scan_exactly(
         return begin(skip, limit)
 
     def has_prefix(stored: Stored) -> bool:
-        return stored.id.startswith(key, len(head) + 1)
+        start = len(head) + 1
+        return is_same_id(stored.id[:start] + key + stored.id[start + len(key) :], stored)
 
     end = None if limit is None else min(skip + limit, SCAN_COUNT_MAX)
     if end is not None and end <= _SHORT_PAGE_END_MAX:  # Mostly there is no other spelling, and this is the result.

@@ -12,6 +12,7 @@ from pynori.client.http import HttpClient, RequestFailed
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument, SchemaViolation
 from pynori.parts.collections.work import StageWork
 from pynori.queries import by_query
+from tests.api.test_verbs import run
 from tests.documents.test_replication import pull, with_two
 from tests.dumps.remote import Remote
 
@@ -543,3 +544,13 @@ def test_a_rename_discards_no_schema(memory):
     assert (parts.schema(), len(items)) == ({"required": ["number"]}, 0)
     items.remove_schema()
     assert parts.rename("Items") == 4 and items.schema() == {"required": ["number"]}
+
+
+def test_the_generated_ids_of_a_restored_database_need_no_confirmation(tmp_path):
+    with pynori.open(tmp_path / "source") as source:
+        source.collection("Parts").put({})
+        source.backup(tmp_path / "backups")
+    run("restore", tmp_path / "backups", tmp_path / "restored")
+    with pynori.open(tmp_path / "restored") as restored:
+        assert len(restored.collection("Parts").put({}).rpartition("-")[2]) == 4
+        assert restored.collection("Parts").rename("Items") == 2

@@ -9,7 +9,7 @@ from typing import Final
 
 from pynori import limits
 from pynori.documents.collection_operations import Order
-from pynori.documents.numbers import id_prefix
+from pynori.documents.numbers import id_prefix, may_be_tag_of
 from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
@@ -17,7 +17,6 @@ from pynori.text.filters import lower
 
 # With the suffix that chooses a shard.
 _GENERATED_FORM: Final = re.compile(r"(?P<number>[0-9]+)-(?P<tag>[A-Z]{1,4})(\$.*)?")
-_RESTORED_TAG_LENGTH: Final = 4  # of the random tag of a restored database (`unique_id_tag`)
 _ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
 
 
@@ -61,7 +60,7 @@ class LostKeys:
             return False
         if len(form["number"]) == _ETAG_DIGIT_COUNT:
             return True
-        if form["tag"] not in self._node_tags and len(form["tag"]) != _RESTORED_TAG_LENGTH:
+        if not any(may_be_tag_of(node_tag, form["tag"]) for node_tag in self._node_tags):
             return False
         if int(form["number"]) > self._last_number:
             self._last_number = max([await shard.last_number(self._prefix[:-1]) for shard in self._shards])

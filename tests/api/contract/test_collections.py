@@ -186,7 +186,7 @@ def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
         seats.rename("Places")
 
 
-@pytest.mark.parametrize("key", ["2-F", "2-a", "2-AB"])
+@pytest.mark.parametrize("key", ["2-F", "2-a", "2-AB", "2-WEST"])
 def test_a_rename_does_not_take_a_key_with_the_tag_of_no_node_for_a_generated_one(db, key):
     seats = db.collection("Seats")
     db.delete(seats.put_many([{}, {}, {}])[1])

@@ -21,6 +21,12 @@ def test_a_scan_does_not_take_another_spelling_of_a_key_for_its_prefix(db):
     assert numbers("shares/") == list(range(6))
 
 
+def test_a_scan_ignores_the_case_of_a_whole_name_with_a_slash(db):
+    id = db.collection("Sales/Orders").put({}, id="Ab")
+    assert [document.id for document in db.scan(prefix="sales/orders/A")] == [id]
+    assert list(db.scan(prefix="sales/orders/a")) == []
+
+
 def test_asyncio_and_snapshots_scan_by_exact_prefixes_too(tmp_path):
     async def scan():
         async with pynori.aopen(tmp_path) as db:
