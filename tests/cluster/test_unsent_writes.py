@@ -258,6 +258,13 @@ async def receive_all(receiver, sender):
     await receiver.apply(sender.outgoing(0, "", 100, limits.MIB).frame, sender.id, sender.last_etag, "")
 
 
+async def send_without_link(sender, receiver):
+    """Pass all changes from one node to another. A position that the sender has not published looks like a rollback."""
+    source, target = (node.server.databases.find("db") for node in (sender, receiver))
+    source.replication.lineage.publish(source.database.last_etag)
+    await receive_all(target.database, source.database)
+
+
 def test_a_received_conflict_is_not_taken_for_an_unsent_write():
     async def steps(here, there):
         for number, database in enumerate((here, there)):
@@ -287,7 +294,7 @@ def test_a_folder_with_a_forced_revision_in_doubt_is_neither_merged_nor_deleted(
         await c.server.databases.find("db").replication.close()
         await ask(a, "PUT", f"{DB}/docs?id=d", {}, 201)
         await force(a)
-        await receive_all(c.server.databases.find("db").database, a.server.databases.find("db").database)
+        await send_without_link(a, c)
         await c.stop()
         await command(a, "database", "remove-node", "db", "C", *["--keep-files"] * keeps_files)
         await start_again(a, c)
@@ -314,7 +321,7 @@ def test_what_a_node_has_only_received_is_never_taken_for_an_unsent_write(tmp_pa
             await ask(a, "POST", f"{DB}/bulk_docs", {"Commands": [put]}, 201)
             await ask(a, "PUT", f"{DB}/attachments?id=d&name=f", {"a": "b" * 100_000}, 201)
             await ask(a, "POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "ForceRevisionCreation", "Id": "d"}]}, 201)
-            await receive_all(here, there)
+            await send_without_link(a, c)
         else:
             await ask(a, "POST", f"{DB}/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": [put]}, 201)
         await until(lambda: stored(c, "d"))
