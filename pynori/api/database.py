@@ -257,7 +257,7 @@ class Database(Closing):
         Without arguments, all documents are returned in id order.
 
         Args:
-            prefix: Return only documents whose id starts with this string. It is case-sensitive after the collection.
+            prefix: Return only documents whose id starts with this string. Case matters in a key after the slash.
             collection: Return only this collection, least recently changed first.
             start_after: Start after this id, for pagination.
             skip: The number of documents to skip.

@@ -135,7 +135,7 @@ class Tracked:
     def event(self) -> DocumentEvent:
         return DocumentEvent(self.id, self.value, self.metadata)
 
-    def prepare_put(self, state: Members | None = None) -> Put:
+    def prepare_put(self, state: Members | None) -> Put:
         """Return the put that saves the object. An earlier result of `changed_state` spares one encoding.
 
         An asyncio save may run in a thread while a task edits the object. The object is then encoded again.

@@ -15,7 +15,7 @@ from pynori.errors import InvalidArgument
 from pynori.parts.collections.contents import Cursor, Row, Shard, duplicate_error
 from pynori.text.filters import lower
 
-# With the suffix that chooses a shard.
+# The key of a generated id may end with the suffix that chooses a shard.
 _GENERATED_FORM: Final = re.compile(r"(?P<number>[0-9]+)-(?P<tag>[A-Z]{1,4})(\$.*)?")
 _ETAG_DIGIT_COUNT: Final = 19  # of the number in an id that the writer has completed
 

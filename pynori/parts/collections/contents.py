@@ -67,7 +67,7 @@ class Survey(NamedTuple):
 
 
 def with_metadata(json: bytes, added: dict[str, Any], removed: Sequence[str] = ()) -> bytes:
-    """Return the JSON with which a stored document is put again, with some more metadata and some less."""
+    """Return the JSON with which a stored document is put again, after adding and removing some metadata."""
     members = members_of(json)
     metadata = members_of(members.get("@metadata", b"{}"))
     kept = {name: value for name, value in metadata.items() if name not in _OF_ONE_VERSION and name not in removed}
