@@ -679,7 +679,7 @@ class Collection[T]:
 
         They keep their ids, attachments, counters, time series and revisions. Unique rules and the schema follow.
         Each document moves atomically, and the database finishes the work even if this call is interrupted. This object
-        keeps the old name. Keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
+        keeps the old name. Keys such as `7` or `"1-A"` stop finding them, which `full_ids=True` has to confirm.
 
         Raises:
             AlreadyExists: The other collection has documents. Pass `merge=True` to add to them.

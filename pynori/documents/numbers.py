@@ -62,11 +62,6 @@ def unique_id_tag(node_tag: str, random_id: bytes) -> str:
     return node_tag[0] + "".join(ascii_uppercase[byte % 26] for byte in random_id[:3])
 
 
-def may_be_tag_of(node_tag: str, id_tag: str) -> bool:
-    """Return whether the end of an id is a node's tag, or one that `unique_id_tag` can give for that node."""
-    return id_tag == node_tag or (len(id_tag) == 4 and id_tag[0] == node_tag[0])
-
-
 def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int = 1) -> int:
     """Return a number, from `first` on, that starts a run of `count` numbers without a document.
 

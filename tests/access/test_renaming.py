@@ -18,9 +18,9 @@ def test_a_writer_is_refused_before_the_first_document(node: Node) -> None:
         before = db.collections()
         for name in ("Checked", "Unique"):
             with pytest.raises(Forbidden):
-                db.collection(name).rename("Items")
+                db.collection(name).rename("Items", full_ids=True)
         assert db.collections() == before
         assert db.collection("Checked").drop() == 1
         assert db.collection("Checked").schema() == {"required": ["sku"]}
-        assert db.collection("Plain").rename("Items") == 1
+        assert db.collection("Plain").rename("Items", full_ids=True) == 1
         assert db.collection("Items").drop() == 1

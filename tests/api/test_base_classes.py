@@ -243,7 +243,7 @@ def test_the_first_of_two_records_stays_and_an_import_adds_its_classes():
 def test_the_classes_move_with_a_rename_and_survive_a_drop(memory):
     people = memory.collection(User, "People")
     people.put(User("ada"))
-    people.rename("Staff")
+    people.rename("Staff", full_ids=True)
     assert memory.collection(Admin, "Staff").where().count() == 0
     memory.collection("Staff").drop()
     catalog = memory.backend.catalog()
@@ -255,7 +255,7 @@ def test_a_merge_does_not_turn_objects_into_those_of_a_relative(memory):
     admins = memory.collection(Admin)
     admins.put(Admin("root"))
     with pytest.raises(InvalidArgument, match="would be read as User"):
-        admins.rename("Users", merge=True)
+        admins.rename("Users", merge=True, full_ids=True)
     assert list(admins) == [Admin("root")]
 
 
@@ -362,8 +362,8 @@ def test_a_later_run_knows_that_two_classes_share_a_collection(memory):
 def test_a_handle_learns_the_classes_of_a_collection_that_it_has_renamed(memory):
     memory.collection(Admin).put(Admin("root"))
     memory.collection(User, "People").put(User("ada"))
-    memory.collection("Admins").rename("Former")
-    memory.collection("People").rename("Admins")
+    memory.collection("Admins").rename("Former", full_ids=True)
+    memory.collection("People").rename("Admins", full_ids=True)
     assert memory.collection(Admin).where().delete() == 0
 
 

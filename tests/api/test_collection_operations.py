@@ -54,7 +54,7 @@ def test_opening_a_folder_finishes_the_rename_of_a_killed_program(tmp_path):
     with pynori.open(tmp_path / "db") as db:
         fill(db, ["number"])
     with dying_holder(tmp_path) as holder:
-        holder.communicate(b"db.collection('Parts').rename('Items')")
+        holder.communicate(b"db.collection('Parts').rename('Items', full_ids=True)")
     assert holder.returncode == -signal.SIGKILL
     export = [sys.executable, "-m", "pynori", "export", "--folder", tmp_path / "db"]
     refused = subprocess.run(export, capture_output=True, text=True, check=False)
@@ -95,7 +95,7 @@ def test_the_count_is_right_when_the_server_or_the_leader_is_killed(tmp_path, no
         database = cluster.create(shard_count, node_count, Settings=STRONG)
         with pynori.open(f"{database.url}/{database.name}", timeout=120) as db:
             parts, items = fill(db), db.collection("Items")
-            assert survive(lambda: parts.rename("Items")) == COUNT
+            assert survive(lambda: parts.rename("Items", full_ids=True)) == COUNT
             assert sizes(db) == (0, COUNT)
             assert survive(items.drop) == COUNT
             assert sizes(db) == (0, 0)
@@ -137,7 +137,7 @@ def test_a_mark_without_an_operation_lets_a_rename_be_completed(db):
     db.collection("Items").put({})
     mark_id = "@migrations/@renames/Parts/@to/Items/@mark"
     db.put(mark_id, {"Names": ["parts", "items"]}, collection="@migrations")
-    assert parts.rename("Items") == COUNT
+    assert parts.rename("Items", full_ids=True) == COUNT
     assert db.get(mark_id) is None
 
 
@@ -179,7 +179,7 @@ def test_static_indexes_and_subscriptions_refuse_a_rename(db):
     db.put_index("Reading", "from p in docs.Parts select new { p.number }")
     db.subscribe("worker", "Parts")
     with pytest.raises(InvalidArgument, match=r"'Loading' reads.*'Reading' reads.*subscription 'worker' reads"):
-        parts.rename("Items")
+        parts.rename("Items", full_ids=True)
     assert sizes(db) == (COUNT, 0)
     assert parts.drop() == COUNT
 
@@ -189,7 +189,11 @@ def test_the_output_of_an_index_is_neither_dropped_nor_renamed(memory):
     sums = "from r in results group r by r.shop into g select new { shop = g.Key, count = g.Sum(r => r.count) }"
     memory.put_index("Sums", rows, reduce=sums, OutputReduceToCollection="Items")
     items = memory.collection("Items")
-    for call in (items.drop, lambda: items.rename("Others"), lambda: fill(memory).rename("Items")):
+    for call in (
+        items.drop,
+        lambda: items.rename("Others", full_ids=True),
+        lambda: fill(memory).rename("Items", full_ids=True),
+    ):
         with pytest.raises(InvalidArgument, match="'Sums' writes 'Items'"):
             call()
 
@@ -206,7 +210,7 @@ def test_an_index_that_has_the_name_in_any_string_refuses_a_rename(memory, sourc
     memory.put_index("Labels", 'from order in docs.Orders select new { kind = "Parts" }')
     memory.put_index("Numbers", source)
     with pytest.raises(InvalidArgument, match=r"because the index 'Numbers' may read 'Parts', [^']*$"):
-        parts.rename("Items")
+        parts.rename("Items", full_ids=True)
 
 
 def test_etl_tasks_and_sinks_refuse_a_rename(server):
@@ -219,7 +223,7 @@ def test_etl_tasks_and_sinks_refuse_a_rename(server):
         client.call("PUT", "/admin/databases", record)
     with pynori.open(f"{server.url}/depended") as db:
         with pytest.raises(InvalidArgument, match="'report' reads 'Parts'"):
-            fill(db).rename("Items")
+            fill(db).rename("Items", full_ids=True)
         with pytest.raises(InvalidArgument, match="'mirror' writes 'Rows'"):
             db.collection("Rows").drop()
         assert sizes(db) == (COUNT, 0)

@@ -62,7 +62,7 @@ def test_a_renamed_collection_is_scanned_reported_and_exported(tmp_path: Path) -
     with pynori.open(folder) as db:
         db.set_compression(True)
         db.collection("Orders").put_many(ORDERS)
-        assert db.collection("Orders").rename("Sales") == len(ORDERS)
+        assert db.collection("Orders").rename("Sales", full_ids=True) == len(ORDERS)
         assert sorted(sale["lines"] for sale in db.collection("Sales").scan()) == lines
         (report,) = db.query("from Sales select sum(number) as total, countDistinct(number) as numbers")
         assert (report["total"], report["numbers"]) == (sum(range(200)), 200)

@@ -249,7 +249,7 @@ def test_a_merge_finds_a_duplicate_under_a_former_name(db, is_rule_in_target):
     db.collection(Login, typed).put(Login("ada"))
     db.collection(ruled, unique=["email"]).put({"email": "ada"})
     with pytest.raises(DuplicateValue):
-        db.collection("Old").rename("New", merge=True)
+        db.collection("Old").rename("New", merge=True, full_ids=True)
     assert db.collections()["Old"] == 1
 
 
@@ -271,7 +271,7 @@ def test_a_merge_respects_the_class_whose_default_collection_the_target_is(memor
     chiefs = memory.collection(Chief)
     chiefs.put(Chief("bob"))
     with pytest.raises(InvalidArgument, match="would be read as Person"):
-        chiefs.rename("People", merge=True)
+        chiefs.rename("People", merge=True, full_ids=True)
 
 
 @pytest.mark.parametrize("file", ["people.jsonl", "people.ravendbdump"])

@@ -97,7 +97,7 @@ def test_a_backup_or_a_copy_does_not_restore_half_done(address, tmp_path, monkey
     with pynori.open(address) as db:
         parts = fill(db)
         db.backup(backups)
-        with halfway(monkeypatch, parts.drop if kind == "drop" else lambda: parts.rename("Items")):
+        with halfway(monkeypatch, parts.drop if kind == "drop" else lambda: parts.rename("Items", full_ids=True)):
             for options in ({}, {"incremental": True}):
                 with pytest.raises(OperationFailed, match="half done"):
                     db.backup(backups, **options)
@@ -114,7 +114,7 @@ def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_coun
     looks = count()
     with pynori.open(address) as db:
         parts = fill(db)
-        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)) as may_go_on:
 
             def release_when_seen(snapshot):
                 return {} if next(looks) < unseen_count else releasing(snapshot, may_go_on)
@@ -130,7 +130,7 @@ def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch, unseen_coun
 def test_a_sharded_backup_does_not_fail_for_a_rename_that_begins_after_its_wait(address, tmp_path, monkeypatch):
     with pynori.open(address) as db:
         parts = fill(db)
-        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)) as may_go_on:
 
             def check_cut(snapshot):
                 releasing(snapshot, may_go_on)
@@ -158,7 +158,7 @@ def test_the_last_snapshot_of_a_backup_does_not_supply_the_documents_of_a_rename
 
     with pynori.open(tmp_path / "db") as db:
         parts = fill(db)
-        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)) as may_go_on:
             monkeypatch.setattr(writing.Backup, "_approach_moment", measured)
             monkeypatch.setattr(writing, "running_marks", lambda snapshot: releasing(snapshot, may_go_on))
             db.backup(tmp_path / "backups")
@@ -185,7 +185,7 @@ def test_an_export_of_a_server_does_not_import_half_done(address, tmp_path, monk
         id = others.put({})
         if form == "extensions":
             others.counters(id).increment("views")
-        with halfway(monkeypatch, lambda: parts.rename("Items")):
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)):
             for selection in ([], ["--collection", "Parts"], ["--collection", "Items"]):
                 refused = run(*export, *selection)
                 assert refused.exit_code and "half done" in refused.stderr and not output.exists()
@@ -198,20 +198,20 @@ def test_a_failed_rename_stops_migrations_but_not_backups(address, tmp_path, mon
     with pynori.open(address) as db:
         before_step(monkeypatch, 2, fail)
         with pytest.raises(InvalidArgument):
-            fill(db).rename("Items")
+            fill(db).rename("Items", full_ids=True)
         db.backup(tmp_path / "backups")
         with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
             for database in (db, restored):
                 with pytest.raises(InvalidArgument, match="half done"):
                     database.collection("Items").migrate(to_cents)
-                database.collection("Parts").rename("Items")
+                database.collection("Parts").rename("Items", full_ids=True)
                 assert database.collection("Items").migrate(to_cents) == COUNT
 
 
 def test_a_migration_of_the_new_name_skips_no_document(address, monkeypatch):
     with pynori.open(address) as holder, pynori.open(address) as db:
         parts = fill(holder)
-        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)) as may_go_on:
             on_wait(monkeypatch, may_go_on.set)
             db.migrate([pynori.Migration("cents", "Items", to_cents)])
         assert prices(db) == [100] * COUNT
@@ -220,7 +220,7 @@ def test_a_migration_of_the_new_name_skips_no_document(address, monkeypatch):
 def test_a_migration_of_the_old_name_does_not_run_twice(address, monkeypatch):
     with pynori.open(address) as db:
         parts = fill(db)
-        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+        with halfway(monkeypatch, lambda: parts.rename("Items", full_ids=True)) as may_go_on:
             on_wait(monkeypatch, may_go_on.set)
             with pytest.raises(InvalidArgument, match="were renamed"):
                 parts.migrate(to_cents)
@@ -245,7 +245,7 @@ def test_a_rename_between_the_checks_and_the_claim_of_a_migration_is_seen(addres
 
     def overtaken(lease):
         if not is_held.is_set():
-            renaming = pool.submit(parts.rename, "Items")
+            renaming = pool.submit(parts.rename, "Items", full_ids=True)
             wait_until(is_held.is_set)
             if has_ended:
                 may_go_on.set()
@@ -269,7 +269,7 @@ def test_a_rename_between_the_checks_and_the_claim_of_a_migration_is_seen(addres
 def test_a_rename_does_not_move_documents_from_under_a_migration(address, monkeypatch):
     def overtaken(*arguments, **options):
         with pytest.raises(InvalidArgument, match="is running"):
-            parts.rename("Items")
+            parts.rename("Items", full_ids=True)
 
     with pynori.open(address) as db:
         parts = fill(db)

@@ -65,7 +65,7 @@ def test_an_earlier_base_does_not_replace_the_one_that_a_rename_brings(url):
         db.collection(Paid, "Log", base=Paid).put(Paid("old", 1))
         db.collection(Event, "Staging", subclasses=[Paid]).put_many([Event("ada"), Paid("bob", 5)])
         db.collection("Log").drop()
-        db.collection("Staging").rename("Log")
+        db.collection("Staging").rename("Log", full_ids=True)
         assert db.collection(Paid, "Log").where().all() == [Paid("bob", 5)]
     with pynori.open(url) as db:
         assert list(db.collection(Event, "Log")) == [Event("ada"), Paid("bob", 5)]

@@ -111,8 +111,8 @@ def test_a_chosen_name_begins_again_beside_a_half_done_migration_with_a_warning(
 def test_a_migration_of_a_renamed_collection_is_not_skipped(db):
     rows = fill(db, 1)
     db.migrate([Migration("double", rows, double)])
-    rows.rename("Lines")
-    db.collection("Lines").rename("Items")
+    rows.rename("Lines", full_ids=True)
+    db.collection("Lines").rename("Items", full_ids=True)
     assert db.migrate([Migration("double", rows, double)]) == []
     for dry_run in (True, False):
         with pytest.raises(InvalidArgument, match="from 'Rows' to 'Items'"):
@@ -120,13 +120,13 @@ def test_a_migration_of_a_renamed_collection_is_not_skipped(db):
     with pytest.raises(InvalidArgument, match="from 'Rows' to 'Items'"):
         rows.migrate(tag)
     db.migrate([Migration("double", "Items", double), Migration("again", "Items", double)])
-    db.collection("Items").rename("Rows")
+    db.collection("Items").rename("Rows", full_ids=True)
     assert rows.migrate(tag) == 1
     assert numbers_in(db, "Rows") == [4]
 
 
 def test_the_name_of_a_renamed_collection_can_be_used_again(memory):
-    fill(memory, 1).rename("Archive")
+    fill(memory, 1).rename("Archive", full_ids=True)
     rows = fill(memory, 5)
     with pytest.warns(UserWarning, match="'@migrations/@renamed/Rows/@to'"):
         assert rows.migrate(double) == 1
@@ -138,7 +138,7 @@ def test_the_name_of_a_renamed_collection_can_be_used_again(memory):
 def test_an_edited_and_renamed_migration_keeps_its_place_in_a_renamed_collection(memory):
     rows = fill(memory, 1)
     memory.migrate([Migration("tag", rows, tag), Migration("double", rows, double)])
-    rows.rename("Items")
+    rows.rename("Items", full_ids=True)
     with pytest.raises(InvalidArgument, match="which the list lacks"):
         memory.migrate([Migration("tag", "Items", tag), Migration("twice", "Items", lambda row: double(row))])
 

@@ -14,7 +14,7 @@ WRITES = {
 
 def deleted_note(db):
     id = db.collection("Memos").put({"n": 1})
-    db.collection("Memos").rename("Notes")
+    db.collection("Memos").rename("Notes", full_ids=True)
     notes = db.collection("Notes")
     note = notes[id]
     notes.delete(id)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from pynori.documents.database import Database
@@ -31,10 +31,6 @@ class Site(ABC):
 
     async def publish_record(self) -> None:  # noqa: B027
         """Have the other instances that share this one's order of writes follow the present record."""
-
-    def node_tags(self) -> Collection[str]:
-        """Return the tags of the nodes, with which generated ids end. A folder has that of a cluster's first node."""
-        return ("A",)
 
     def runs_operations(self) -> bool:
         """Return whether this group of instances is the one that runs the operations of the whole database."""

@@ -174,7 +174,7 @@ class StageWork:
             new_records = await migrations.read_records(self._shards, new_name, collections)
             migrations.refuse_unknown_state(old_name, old_records, new_name, new_records)
         if has_documents:
-            await checks.check_keys(self._shards, self._order, new_name, self._site.node_tags())
+            await checks.check_keys(self._shards, self._order, new_name)
             settings.refuse_other_settings(self._site.record(), old_name, new_name, is_merge)
         await asyncio.to_thread(self._check_copies, self._site.record(), is_merge)  # It compiles the schema.
         await self._advance(partial(self._share_rules, is_merge))
@@ -317,8 +317,7 @@ class StageWork:
         if not mark.is_own:
             await self._confirm()
         if self._new_name:
-            lost_keys = checks.LostKeys(self._shards, self._order, self._site.node_tags())
-            await lost_keys.refuse(rows)  # They may be newer than the check.
+            checks.refuse_lost_keys(self._order, rows)  # They may be newer than the check.
             batch = await asyncio.to_thread(batch_of_moves, rows, self._new_name)
             mark.advance(batch, len(rows))
             validates = settings.has_own_schema(self._site.record(), self._old_name, self._new_name)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
-from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import Shard, is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.catalog import FIELD as CATALOG
@@ -52,9 +51,6 @@ class ClusterSite(Site):
             record.update(fields)
 
         await self._state.records.update(self._name, apply)
-
-    def node_tags(self) -> Collection[str]:
-        return (*super().node_tags(), *topology.nodes(self._state.topology))
 
     async def publish_record(self) -> None:
         if (instance := self._mode.instance) is not None:

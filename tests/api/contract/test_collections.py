@@ -70,7 +70,7 @@ def test_a_renamed_collection_keeps_everything_and_its_rules_survive_a_drop(db):
     assert parts.count("sku > 0") == 7
 
     parts = db.collection("Parts")
-    assert [parts.rename("Items"), parts.rename("Items")] == [7, 0]
+    assert [parts.rename("Items", full_ids=True), parts.rename("Items", full_ids=True)] == [7, 0]
     items = db.collection("Items")
     assert (len(parts), parts.count("sku > 0"), parts.schema(), items.migrate(double)) == (0, 0, None, 0)
     assert items.revisions(ids[0]) == history
@@ -109,7 +109,7 @@ def test_a_batched_delete_follows_changes_but_not_a_move(db):
     assert [result.deleted for result in batch.results[1:]] == [True, False, True, True, False]
     with db.batch() as batch:
         old.delete(moved, batch=batch)
-        old.rename("New")
+        old.rename("New", full_ids=True)
     assert not batch.results[0].deleted
     assert list(db.collection("New")) == [{"n": 2}]
 
@@ -122,7 +122,7 @@ def test_a_spared_document_keeps_its_unique_value(db):
     old = db.collection("Old", unique=["n"])
     batch = db.batch()
     old.delete(old.put({"n": 1}), batch=batch)
-    old.rename("New")
+    old.rename("New", full_ids=True)
     db.collection("New").put({"n": 1}, batch=batch)
     with pytest.raises(DuplicateValue):
         batch.commit()
@@ -147,9 +147,9 @@ def test_a_merge_stores_no_duplicate(db, ruled):
     old.put_many([{"n": 1}, {"n": 2}])
     rival = new.put({"n": 2})
     with pytest.raises(DuplicateValue, match="cannot be merged"):
-        old.rename("New", merge=True)
+        old.rename("New", merge=True, full_ids=True)
     new.update(rival, n=3)
-    assert old.rename("New", merge=True) == 2
+    assert old.rename("New", merge=True, full_ids=True) == 2
     with pytest.raises(DuplicateValue):
         new.put({"n": 1})
 
@@ -174,33 +174,15 @@ def test_a_merge_does_not_bring_a_rule_over_duplicates_in_the_target(db):
     for number in range(4):  # so that some pair is on two shards
         rival = new.put({"n": 2}, id=number)
         with pytest.raises(DuplicateValue):
-            old.rename("New", merge=True)
+            old.rename("New", merge=True, full_ids=True)
         assert "New" not in db.catalog()
         db.delete(rival)
-
-
-def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
-    seats = db.collection("Seats")
-    seats.put({"guest": "ada"}, id="12-F")
-    with pytest.raises(InvalidArgument, match=r"'12-F'.*full_ids=True"):
-        seats.rename("Places")
-
-
-@pytest.mark.parametrize("key", ["2-F", "2-a", "2-AB", "2-WEST"])
-def test_a_rename_does_not_take_a_key_with_the_tag_of_no_node_for_a_generated_one(db, key):
-    seats = db.collection("Seats")
-    db.delete(seats.put_many([{}, {}, {}])[1])
-    seats.put({"guest": "ada"}, id=key)
-    with pytest.raises(InvalidArgument, match=f"'{key}'.*full_ids=True"):
-        seats.rename("Places")
-    seats.delete(key)
-    assert seats.rename("Places") == 2
 
 
 @pytest.mark.parametrize("name", ["İLLER", "ΟΔΟΣ"])
 def test_a_rename_knows_the_numbers_of_a_name_with_two_lower_cases(db, name):
     id = db.collection(name).put({})
-    assert db.collection(name).rename("Places") == 1
+    assert db.collection(name).rename("Places", full_ids=True) == 1
     assert db.collection("Places").put({}).partition("/")[2] != id.partition("/")[2]
 
 
@@ -208,8 +190,8 @@ def test_a_rule_binds_the_collection_that_takes_the_place_of_a_renamed_one(db):
     goods = db.collection("Goods", unique=["sku"])
     goods.put({"sku": "a"})
     db.collection("Fresh").put({"sku": "b"})
-    goods.rename("Former")
-    db.collection("Fresh").rename("Goods")
+    goods.rename("Former", full_ids=True)
+    db.collection("Fresh").rename("Goods", full_ids=True)
     with pytest.raises(DuplicateValue):
         goods.put({"sku": "b"})
 
@@ -224,9 +206,9 @@ def test_a_finished_migration_does_not_run_again_on_a_copy_that_is_renamed_into_
     staging.put({"price": 200})
     live.drop()
     with pytest.raises(InvalidArgument, match=r"db\.put\('@migrations/Staging/cents'"):
-        staging.rename("Tariffs")
+        staging.rename("Tariffs", full_ids=True)
     db.put("@migrations/Staging/cents", db.get("@migrations/Tariffs/cents"))
-    staging.rename("Tariffs")
+    staging.rename("Tariffs", full_ids=True)
     assert (live.migrate(to_cents, name="cents"), list(live)) == (0, [{"price": 200}])
 
 
@@ -235,7 +217,7 @@ def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     old.put_many([{"n": 1}, {"n": 1}])
     new = db.collection("New", unique=["n"])
     with pytest.raises(DuplicateValue):
-        old.rename("New")
+        old.rename("New", full_ids=True)
     assert (len(old), len(new)) == (2, 0)
     assert list(db.catalog()) == ["New"]
 
@@ -243,7 +225,11 @@ def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
 @pytest.mark.parametrize("connect", ["strong shards"], indirect=True)
 def test_shards_with_several_copies_rename_and_drop(db):
     db.collection("Old").put_many({} for _ in range(8))
-    assert [db.collection("Old").rename("New"), db.collection("New").drop(), len(db.collection("New"))] == [8, 8, 0]
+    assert [
+        db.collection("Old").rename("New", full_ids=True),
+        db.collection("New").drop(),
+        len(db.collection("New")),
+    ] == [8, 8, 0]
 
 
 @pytest.mark.parametrize("connect", ["multi-master"], indirect=True)
@@ -251,7 +237,7 @@ def test_a_multi_master_database_drops_but_does_not_rename(db):
     old = db.collection("Old")
     old.put_many({} for _ in range(3))
     with pytest.raises(InvalidArgument, match=r"multi-master.*strong"):
-        old.rename("New")
+        old.rename("New", full_ids=True)
     assert (old.drop(), len(old)) == (3, 0)
 
 

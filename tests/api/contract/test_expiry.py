@@ -203,7 +203,7 @@ def test_a_rename_does_not_meet_expired_documents(db):
     rooms = db.collection("Rooms")
     rooms.put({})
     put_lease(db, -1)
-    assert rooms.rename("Leases") == 1
+    assert rooms.rename("Leases", full_ids=True) == 1
 
 
 def holders_on(nodes, name):

@@ -37,19 +37,13 @@ def move_all(db, name, **choices):
     db.migrate([Migration(name, "Orders", move)])
 
 
-@pytest.mark.parametrize("key", [5, "tea", "12-A"])
+@pytest.mark.parametrize("key", [5, "tea", "12-A", None])
 def test_a_rename_takes_no_key_away_unasked(db, key):
     orders = db.collection("Orders")
     id = orders.put({"n": 1}, id=key)
     with pytest.raises(InvalidArgument, match="full_ids=True"):
         orders.rename("Archive")
     assert (orders[orders.key_of(id)], contents(db)) == ({"n": 1}, {})
-
-
-def test_generated_ids_need_no_confirmation(db):
-    id = db.collection("Orders").put({"n": 1})
-    assert db.collection("Orders").rename("Archive") == 1
-    assert db.collection("Archive")[id] == {"n": 1}
 
 
 def test_a_rename_that_keeps_all_keys_needs_no_confirmation(db):

@@ -194,9 +194,9 @@ def test_a_new_name_gives_out_no_number_of_the_old_one(db):
     cards.put({})  # Its range is reserved before the merge.
     ids = memos.put_many([{}] * 5)
     memos.delete(ids[-1])
-    memos.rename("Notes")
+    memos.rename("Notes", full_ids=True)
     ids.append(notes.put({}))
-    notes.rename("Cards", merge=True)
+    notes.rename("Cards", merge=True, full_ids=True)
     ids.append(cards.put({}))
     numbers = list(map(number_of, ids))
     assert numbers == sorted(set(numbers))
@@ -207,7 +207,7 @@ def test_numbers_that_are_given_back_after_a_merge_stay_skipped(connect):
     with connect() as holding, connect() as renaming:
         holding.collection("Notes").put({})
         ids = renaming.collection("Memos").put_many([{}] * 5)
-        renaming.collection("Memos").rename("Notes", merge=True)
+        renaming.collection("Memos").rename("Notes", merge=True, full_ids=True)
     assert number_of(connect().collection("Notes").put({})) > number_of(ids[-1])
 
 
