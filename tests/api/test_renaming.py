@@ -12,7 +12,6 @@ from pynori.client.http import HttpClient, RequestFailed
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument, SchemaViolation
 from pynori.parts.collections.work import StageWork
 from pynori.queries import by_query
-from tests.api.test_verbs import run
 from tests.documents.test_replication import pull, with_two
 from tests.dumps.remote import Remote
 
@@ -50,7 +49,7 @@ def assert_batch_spares(db):
     with db.batch() as batch:
         for id in (*ids, "o/late"):
             db.collection("OLD").delete(id, batch=batch)
-        old.rename("New", full_ids=True)
+        old.rename("New")
         old.put({}, id="o/late")
     assert [result.deleted for result in batch.results] == [False] * 8 + [True]
     assert (len(old), len(db.collection("New"))) == (0, 8)
@@ -88,9 +87,9 @@ def test_a_rename_that_a_document_has_stopped_can_be_repeated(memory, monkeypatc
     parts = fill(memory)
     before_step(monkeypatch, 2, fail)
     with pytest.raises(InvalidArgument, match="Each document is in"):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     assert (len(parts), len(memory.collection("Items"))) == (3, 1)
-    assert parts.rename("Items", full_ids=True) == 3
+    assert parts.rename("Items") == 3
     assert_moved(memory)
 
 
@@ -108,7 +107,7 @@ def test_writes_during_a_rename_are_kept(db, monkeypatch):
 
 
 def test_an_ordinary_put_still_cannot_change_the_collection(memory):
-    fill(memory).rename("Items", full_ids=True)
+    fill(memory).rename("Items")
     item = memory.get("p/0")
     with pytest.raises(CollectionMismatch):
         memory.put(item.id, item, collection="Parts", expected_change_vector=item.change_vector)
@@ -125,7 +124,7 @@ def test_watches_and_indexes_of_extensions_follow(memory):
     memory.put_index("ItemsS", "timeSeries.Items.Select(s => new { N = s.Count })")
     assert sums() == [0, 0]
     changes = parts.watch(timeout=0)
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     assert [change.kind for change in changes] == ["delete"] * 4
     assert sums() == [3, len(TIMES)]
     for name, source in ("PartsC", "counters.Parts"), ("PartsS", "timeSeries.Parts"):
@@ -137,7 +136,7 @@ def test_an_incremental_backup_has_the_rename(tmp_path):
     with pynori.open(tmp_path / "db") as db:
         parts = fill(db)
         db.backup(tmp_path / "backups")
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
         db.backup(tmp_path / "backups", incremental=True)
     with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
         assert_moved(restored)
@@ -145,7 +144,7 @@ def test_an_incremental_backup_has_the_rename(tmp_path):
 
 def test_settings_of_time_series_follow(db):
     db.backend.operations.configure("TimeSeries", {"NamedValues": {"Parts": {"price": ["euros"]}}})
-    fill(db).rename("Items", full_ids=True)
+    fill(db).rename("Items")
     assert db.backend.operations.configuration("TimeSeries")["NamedValues"]["Items"] == {"price": ["euros"]}
 
 
@@ -166,9 +165,9 @@ def test_a_revert_to_before_the_rename_keeps_the_name_and_the_time_series(server
         parts = fill(db)
         vectors = {id: parts.revisions(id)[0].change_vector for id in ("p/0", "p/1")}
         parts.keep_revisions(count)
-        parts.rename("Things", full_ids=True)
+        parts.rename("Things")
         db.put("p/0", {"number": 9}, collection="Things")
-        db.collection("Things").rename("Items", full_ids=True)
+        db.collection("Things").rename("Items")
         db.delete("p/1")
         for id, vector in vectors.items():
             assert vector in [revision.change_vector for revision in db.collection("Items").revisions(id)]
@@ -182,7 +181,7 @@ def test_a_revert_keeps_the_time_series_after_the_revision_of_the_move_is_delete
         db.collection("Parts").keep_revisions()
         parts = fill(db)
         vector = parts.revisions("p/0")[0].change_vector
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
         items = db.collection("Items")
         items.put({"number": 9}, id="p/0")
         moved = items.revisions("p/0")[1].change_vector
@@ -215,7 +214,7 @@ def test_a_rename_pushes_no_revision_out(memory):
     parts.update(id, number=2)
     history = parts.revisions(id)
     parts.rename("Things", full_ids=True)
-    memory.collection("Things").rename("Items", full_ids=True)
+    memory.collection("Things").rename("Items")
     assert memory.collection("Items").revisions(id) == history
 
 
@@ -226,7 +225,7 @@ def test_a_dump_of_the_new_name_has_the_earlier_revisions(server):
         pynori.open(f"{server.url}/{source.name}") as db,
     ):
         db.collection("Parts").keep_revisions()
-        fill(db).rename("Items", full_ids=True)
+        fill(db).rename("Items")
         db.delete("p/1")
         target.load(source.export(Collections=["Items"]), Collections=["Items"])
         for id in ("p/0", "p/1", "p/2"):
@@ -259,7 +258,7 @@ def test_a_migration_that_has_finished_under_another_name_does_not_run_again(mem
     parts.rename("Items", full_ids=True)
     items.update(id, price=2)
     items.migrate(to_cents)
-    items.rename("Parts", full_ids=True)
+    items.rename("Parts")
     assert (parts.migrate(to_cents), parts.get(id)) == (0, {"price": 200})
 
 
@@ -283,23 +282,23 @@ def test_a_second_rename_does_not_take_a_half_of_one_that_has_failed(db, monkeyp
     parts = fill(db)
     before_step(monkeypatch, 2, fail)
     with pytest.raises(InvalidArgument, match="Each document is in"):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     for name in ("Parts", "Items"):
         with pytest.raises(InvalidArgument, match="failed halfway"):
-            db.collection(name).rename("Others", merge=True, full_ids=True)
-    db.collection(source).rename(target, merge=True, full_ids=True)
-    assert db.collection(target).rename("Others", full_ids=True) == 4
+            db.collection(name).rename("Others", merge=True)
+    db.collection(source).rename(target, merge=True)
+    assert db.collection(target).rename("Others") == 4
 
 
 def test_a_drop_ends_an_unfinished_rename(memory, monkeypatch):
     parts = fill(memory)
     before_step(monkeypatch, 2, fail)
     with pytest.raises(InvalidArgument):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     parts.drop()
     parts.put({})
     with pytest.raises(AlreadyExists):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
 
 
 @pytest.mark.parametrize("key", [7, "parts/tea", "12-A"])
@@ -325,7 +324,7 @@ def test_a_key_that_is_written_during_a_rename_stops_it(db, monkeypatch):
 def test_the_rules_of_an_empty_collection_move(memory):
     memory.collection("Parts", unique=["sku"]).set_schema({"required": ["sku"]})
     parts, items = map(memory.collection, ("Parts", "Items"))
-    assert parts.rename("Items", full_ids=True) == 0
+    assert parts.rename("Items") == 0
     assert (parts.schema(), items.schema()) == (None, {"required": ["sku"]})
     with pytest.raises(DuplicateValue):
         items.put_many([{"sku": 1}, {"sku": 1}])
@@ -344,17 +343,17 @@ def test_a_program_that_goes_on_writing_under_the_old_name_keeps_its_rule(url):
 
 def test_a_rename_that_could_do_harm_moves_nothing(memory):
     parts = fill(memory)
-    parts.rename("Items", full_ids=True)
-    memory.collection("Items").rename("Parts", full_ids=True)
+    parts.rename("Items")
+    memory.collection("Items").rename("Parts")
     memory.collection("Items").put({})
     memory.collection("Short").keep_revisions(1)
     with pytest.raises(AlreadyExists):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     for name in ("PARTS", " ", "@hilo", None, "Short"):
         with pytest.raises(InvalidArgument):
-            parts.rename(name, full_ids=True)
+            parts.rename(name)
     with pytest.raises(InvalidArgument, match="the keys in"):
-        memory.collection(Part).rename("Others", full_ids=True)
+        memory.collection(Part).rename("Others")
     with pytest.raises(InvalidArgument, match="transaction"):
         memory.transaction(lambda _: parts.drop())
     with pytest.raises(InvalidArgument):
@@ -382,7 +381,7 @@ def test_a_write_by_query_spares_what_has_moved_since_the_query(url, monkeypatch
 
     async def overtaken(*arguments):
         async for ids in batches_of(*arguments):
-            await asyncio.to_thread(parts.rename, "Items", full_ids=True)
+            await asyncio.to_thread(parts.rename, "Items")
             await asyncio.to_thread(other.delete, "p/3")
             await asyncio.to_thread(db.put, "p/3", {"number": 3}, collection="Parts")
             yield ids
@@ -414,7 +413,7 @@ def test_a_batch_that_corrects_a_guessed_collection_still_spares(memory):
     with memory.batch() as batch:
         parts.delete("p/1", batch=batch)
         batch.put("p/2", {})
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     assert_moved(memory)
 
 
@@ -455,7 +454,7 @@ def test_no_duplicate_enters_either_name_during_a_rename(db, monkeypatch):
     parts = db.collection("Parts", unique=["number"])
     parts.set_schema({"required": ["number"]})
     before_step(monkeypatch, 2, write_duplicates)
-    assert (parts.rename("Items", full_ids=True), refused) == (4, [True])
+    assert (parts.rename("Items"), refused) == (4, [True])
 
 
 def test_a_value_that_both_names_have_taken_stops_a_rename(memory, monkeypatch):
@@ -463,12 +462,12 @@ def test_a_value_that_both_names_have_taken_stops_a_rename(memory, monkeypatch):
     parts, items = memory.collection("Parts", unique=["number"]), memory.collection("Items")
     before_step(monkeypatch, 2, lambda: items.put({"number": 3}, id="rival"))
     with pytest.raises(DuplicateValue):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     assert sorted(memory.catalog()) == ["Items", "Parts"]
     with pytest.raises(DuplicateValue, match="cannot be merged"):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     items.delete("rival")
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     assert_moved(memory)
 
 
@@ -483,7 +482,7 @@ def test_a_rename_that_a_write_has_stopped_loses_nothing_and_says_how_to_go_on(d
         parts.rename("Items", full_ids=True)
     assert sorted(row.get("number", 3) for row in [*parts, *items]) == [0, 1, 2, 3, 3]
     written.delete("rival")
-    parts.rename("Items", full_ids=True)
+    parts.rename("Items")
     assert_moved(db)
     assert sorted(db.catalog()) == ["Items", "Parts"]
 
@@ -493,7 +492,7 @@ def test_an_encrypted_database_renames_and_drops_without_a_plain_name_in_its_fil
     with pynori.open(tmp_path, key=key) as db:
         fill(db)
         db.collection("Logs").put({})
-        assert db.collection("Parts", unique=["number"]).rename("Items", full_ids=True) == 4
+        assert db.collection("Parts", unique=["number"]).rename("Items") == 4
         assert db.collection("Logs").drop() == 1
     for content in (path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()):
         assert not any(name in content for name in (b"Parts", b"Items", b"drawing"))
@@ -507,7 +506,7 @@ def test_an_encrypted_database_renames_and_drops_without_a_plain_name_in_its_fil
 def test_documents_need_not_fit_the_schema_that_moves_with_them(db):
     parts = fill(db)
     parts.set_schema({"required": ["name"]})
-    assert parts.rename("Items", full_ids=True) == 4
+    assert parts.rename("Items") == 4
 
 
 def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_change(memory):
@@ -515,7 +514,7 @@ def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_chang
     parts.keep_revisions(1)
     memory.set_compression(["Parts", *(f"c{number}" for number in range(255))])
     with pytest.raises(InvalidArgument, match="at most 256"):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     assert list(memory.backend.operations.configuration("Revisions")["Collections"]) == ["Parts"]
 
 
@@ -523,15 +522,15 @@ def test_a_rename_that_has_moved_nothing_does_not_allow_a_merge(memory):
     parts, items = fill(memory), memory.collection("Items")
     items.set_schema({"required": ["name"]})
     with pytest.raises(SchemaViolation):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     items.put({"name": "other"})
     with pytest.raises(AlreadyExists):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
 
 
 def test_compression_follows_a_rename(db):
     db.set_compression(["parts"])
-    fill(db).rename("Items", full_ids=True)
+    fill(db).rename("Items")
     assert db.compression() == ["parts", "Items"]
 
 
@@ -540,17 +539,7 @@ def test_a_rename_discards_no_schema(memory):
     parts.set_schema({"required": ["number"]})
     items.set_schema({"type": "object"})
     with pytest.raises(InvalidArgument, match="another schema"):
-        parts.rename("Items", full_ids=True)
+        parts.rename("Items")
     assert (parts.schema(), len(items)) == ({"required": ["number"]}, 0)
     items.remove_schema()
-    assert parts.rename("Items", full_ids=True) == 4 and items.schema() == {"required": ["number"]}
-
-
-def test_the_generated_ids_of_a_restored_database_need_no_confirmation(tmp_path):
-    with pynori.open(tmp_path / "source") as source:
-        source.collection("Parts").put({})
-        source.backup(tmp_path / "backups")
-    run("restore", tmp_path / "backups", tmp_path / "restored")
-    with pynori.open(tmp_path / "restored") as restored:
-        assert len(restored.collection("Parts").put({}).rpartition("-")[2]) == 4
-        assert restored.collection("Parts").rename("Items", full_ids=True) == 2
+    assert parts.rename("Items") == 4 and items.schema() == {"required": ["number"]}

@@ -188,7 +188,7 @@ def test_no_file_of_a_member_or_a_witness_has_the_plain_text_of_an_encrypted_dat
 
 def test_all_members_have_a_renamed_collection(db):
     with pynori.open(f"{db.url}/{db.name}", consistency="strong") as client:
-        assert test_renaming.fill(client).rename("Items", full_ids=True) == 4
+        assert test_renaming.fill(client).rename("Items") == 4
         test_renaming.assert_moved(client)
         assert_members_equal(db)
         assert client.collection("Items").drop() == 4

@@ -33,10 +33,10 @@ def refuse_lost_keys(order: Order, rows: Iterable[Row]) -> None:
     for row in rows:
         if has_prefix(prefix, row.id):
             raise InvalidArgument(
-                f"rename() keeps the ids, so the key '{row.id[len(prefix) :]}' would not find '{row.id}' in "
-                f"'{order.new_name}', and a put under it would create a second document. If your programs and URLs "
-                "use only full ids, and no class has an integer or a UUID as its id, pass full_ids=True. To keep "
-                f"the keys, keep the name, as in db.collection(NewClass, {order.collection!r})."
+                f"rename() keeps the ids, so '{row.id}' would lose its key in '{order.new_name}', and a put under that "
+                "key would create a second document. If your programs and URLs use only full ids, and no class has an "
+                "integer or a UUID as its id, pass full_ids=True. To keep the keys, keep the name, as in "
+                f"db.collection(NewClass, {order.collection!r})."
             )
 
 
