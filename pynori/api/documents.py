@@ -30,6 +30,7 @@ from pynori.api.document import (
     stored_members,
 )
 from pynori.api.edit_types import NeedsClient
+from pynori.api.forwardings import later_names
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
@@ -91,15 +92,32 @@ class Documents[T]:
         database = self.database
         if database.backend.is_local and not any(map(database.read, ids)):
             return self.id_of(key)
-        return self._id_among(key, self._load(ids, is_for_write))
+        versions = self._load_any(ids, is_for_write)
+        return self._id_among(key, self._own_among(versions), self._moved_among(versions))
 
-    def _id_among(self, key: Key, versions: Mapping[str, Stored]) -> str:
-        """Return the id under which to write a key, given the collection's documents by their folded ids."""
-        if (stored := self._only_named(key, versions)) is not None:
+    def _id_among(self, key: Key, own: Mapping[str, Stored], moved: Mapping[str, Stored]) -> str:
+        """Return the id under which to write a key. `own` and `moved` are results of `_own_among` and `_moved_among`.
+
+        Two results make the writer refuse a put: an id that has another spelling, and that of a document which a rename
+        has moved away. A program that still uses the old name would otherwise store its change as a second document.
+        """
+        if (stored := self._only_named(key, own)) is not None:
             return stored.id
         other_id = keys.other_id_of(self.prefix, key)
-        # The writer refuses an id that has another spelling, and names that.
-        return other_id if folded(other_id) in versions else self.id_of(key)
+        if folded(other_id) in own:
+            return other_id
+        stored = _first_named(self.ids_for(key), moved) if moved else None
+        return self.id_of(key) if stored is None else stored.id
+
+    def _moved_among(self, versions: Mapping[str, Stored]) -> dict[str, Stored]:
+        """Return those of some documents, by their folded ids, that are under a later name of this collection."""
+        if all(map(self.is_in_collection, versions.values())):
+            return {}
+        names = set(map(folded, later_names(self.database.backend, self.name)))
+        return {id: stored for id, stored in versions.items() if folded(stored.collection) in names}
+
+    def _own_among(self, versions: Mapping[str, Stored]) -> dict[str, Stored]:
+        return {id: stored for id, stored in versions.items() if self.is_in_collection(stored)}
 
     def _only_named(self, key: Key, versions: Mapping[str, Stored]) -> Stored | None:
         """Return the document that a write by a key means. Raises KeyCollision if the key cannot tell."""
@@ -143,12 +161,13 @@ class Documents[T]:
             used = self._read_any([other_id for _, other_id in pairs])
             pairs = [(key, other_id) for key, other_id in pairs if folded(other_id) in used]
         used = self._read_any([id for key, other_id in pairs for id in (*self.ids_for(key), other_id)])
-        own = {id: stored for id, stored in used.items() if self.is_in_collection(stored)}
-        ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
+        own = self._own_among(used)
+        moved = self._moved_among(used)
+        ids = [self._id_among(key, own, moved) if used else self.id_of(key) for key in given_keys]
         checks = {}
         written_ids = set(ids)
         for key, id, other_id in zip(given_keys, ids, other_ids, strict=True):
-            unused_id = self.id_of(key) if own and folded(id) == folded(other_id) else other_id
+            unused_id = self.id_of(key) if used and folded(id) == folded(other_id) else other_id
             has_twin = unused_id in written_ids or (own and _first_named([unused_id], own) is not None)
             if has_twin and folded(id) not in own:
                 raise keys.twin_collision(id, unused_id)
@@ -273,8 +292,7 @@ class Documents[T]:
     def required(self, key: Key, is_for_write: bool = True) -> Stored:
         """Return the latest version of the document that a key names. Raises DocumentDoesNotExist or KeyCollision."""
         if is_for_write and not isinstance(key, str):
-            versions = self._read_any(self.ids_for(key))
-            stored = self._only_named(key, {id: one for id, one in versions.items() if self.is_in_collection(one)})
+            stored = self._only_named(key, self._own_among(self._read_any(self.ids_for(key))))
         else:
             stored = self.find(key, is_latest=True)
         if stored is None:
@@ -298,10 +316,13 @@ class Documents[T]:
 
     def _load(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
         """Return the documents of this collection that have some ids in any spelling, by their folded ids."""
+        return self._own_among(self._load_any(ids, is_latest))
+
+    def _load_any(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
+        """As `_load`, for documents of any collection."""
         backend = self.database.backend
         text = backend.ask_latest(_load_of(ids)) if is_latest else backend.ask([_load_of(ids)])[0]
-        versions = filter(self.is_in_collection, filter(None, map(received, read_answer(text).results)))
-        return {folded(stored.id): stored for stored in versions}
+        return {folded(stored.id): stored for stored in map(received, read_answer(text).results) if stored is not None}
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
         """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""

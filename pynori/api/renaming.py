@@ -54,6 +54,9 @@ def rename(documents: Documents[Any], new_name: str, *, merge: bool, full_ids: b
     database = documents.database
     validate_name(documents.name)
     validate_name(new_name)
+    for name, flag in ("merge", merge), ("full_ids", full_ids):
+        if flag not in (True, False):
+            raise InvalidArgument(f"{name} must be True or False, got {flag!r:.60}")
     database.refuse_in_transaction()
     if documents.model.is_partial():
         raise InvalidArgument(

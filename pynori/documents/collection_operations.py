@@ -6,6 +6,7 @@ does not import the engine.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
@@ -13,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
+from pynori.documents.operation_marks import rename_mark_id
 from pynori.errors import InvalidArgument
 
 FIELD: Final = "CollectionOperations"  # of a database's record
@@ -20,6 +22,7 @@ FORMAT: Final = 1
 WAIT_MS_MAX: Final = 1_000  # for which one request for the progress waits for the end
 _ENDED_KEPT: Final = 32  # so that a caller which has lost its connection still gets its result
 _ID_LENGTH_MAX: Final = 64
+_UNFIT_FOR_IDS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]|\|\Z")
 
 
 class Order(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True, forbid_unknown_fields=True):
@@ -48,6 +51,18 @@ class Order(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True, fo
             raise InvalidArgument(f"'Id' must have 1 to {_ID_LENGTH_MAX} letters and digits, got {self.id!r:.80}")
         for name in self.names:
             validate_name(name)
+        if self.new_name is not None:
+            _validate_renaming(self.collection, self.new_name)
+
+
+def _validate_renaming(old_name: str, new_name: str) -> None:
+    """Raise InvalidArgument unless two names can be parts of the ids in which a rename keeps its state."""
+    for name in old_name, new_name:
+        if _UNFIT_FOR_IDS.search(name):
+            raise InvalidArgument(f"rename() needs names without control characters or a final '|', got {name!r:.60}")
+    size_max = limits.ID_SIZE_BYTES_MAX - len(rename_mark_id("", ""))
+    if (size := len((old_name + new_name).encode())) > size_max:
+        raise InvalidArgument(f"the two names of a rename must have at most {size_max} bytes together, got {size}")
 
 
 def validate_name(name: object) -> None:

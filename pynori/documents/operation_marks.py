@@ -32,6 +32,10 @@ class MarkBody(msgspec.Struct, rename="pascal"):
 read_mark = msgspec.json.Decoder(MarkBody).decode
 
 
+def rename_mark_id(old_name: str, new_name: str) -> str:
+    return record_id(RENAMES, f"{old_name}/@to/{new_name}/@mark")
+
+
 def require_whole(snapshot: DocumentSnapshot, is_copied: Callable[[str], bool] = lambda _: True) -> None:
     """Raise OperationFailed if a snapshot is from the middle of a rename or a drop of a collection that is copied.
 

@@ -349,7 +349,7 @@ def test_a_rename_that_could_do_harm_moves_nothing(memory):
     memory.collection("Short").keep_revisions(1)
     with pytest.raises(AlreadyExists):
         parts.rename("Items")
-    for name in ("PARTS", " ", "@hilo", None, "Short"):
+    for name in ("PARTS", " ", "@hilo", None, "Short", "Items|", "Items\n", "I" * 500):
         with pytest.raises(InvalidArgument):
             parts.rename(name)
     with pytest.raises(InvalidArgument, match="the keys in"):

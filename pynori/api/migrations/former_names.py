@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pynori.api.backend import Backend
-from pynori.api.document import decode
+from pynori.api.forwardings import later_names
 from pynori.api.migrations.definitions import Migration
 from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.history import Record, is_renamed, key_of, read_history
@@ -21,16 +21,6 @@ from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
 
-def _present_name(backend: Backend, collection: str) -> str:
-    """Return the name that a collection has after all its renames."""
-    seen = set()
-    while folded(collection) not in seen:
-        seen.add(folded(collection))
-        if (forwarding := backend.read_latest(forwarding_id(collection))) is not None:
-            collection = decode(forwarding.json)["To"]
-    return collection
-
-
 def _has_documents(backend: Backend, collection: str) -> bool:
     return bool(list(backend.scan(None, collection, "", 0, 1, False)))
 
@@ -38,8 +28,8 @@ def _has_documents(backend: Backend, collection: str) -> bool:
 def check_collection(backend: Backend, migration: Migration, warns: bool = True) -> None:
     """Refuse an unfinished migration of a collection that was renamed. Only warn if the old name is in use again."""
     old_name = migration.collection
-    new_name = _present_name(backend, old_name)
-    if folded(new_name) == folded(old_name) or not _has_documents(backend, new_name):
+    new_names = later_names(backend, old_name)
+    if not new_names or not _has_documents(backend, new_name := new_names[-1]):
         return
     message = (
         f"the migration '{migration.name}' would miss the documents that were renamed from '{old_name}' to "

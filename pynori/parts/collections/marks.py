@@ -13,7 +13,7 @@ from pynori_core.documents import Batch
 from pynori.documents.collection_names import MIGRATIONS, forwarding_id, record_id
 from pynori.documents.collection_operations import Order
 from pynori.documents.database import Database
-from pynori.documents.operation_marks import DROPS, MARK_PREFIXES, RENAMES, MarkBody, read_mark
+from pynori.documents.operation_marks import DROPS, MARK_PREFIXES, MarkBody, read_mark, rename_mark_id
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.parts.collections.contents import Row, Shard
 from pynori.text.filters import lower
@@ -81,7 +81,7 @@ def batch_of_stops(marks: Sequence[Row]) -> Batch:
 def _id_of(order: Order) -> str:
     if order.new_name is None:
         return record_id(DROPS, order.id)
-    return record_id(RENAMES, f"{order.collection}/@to/{order.new_name}/@mark")
+    return rename_mark_id(order.collection, order.new_name)
 
 
 def _document(members: dict[str, object]) -> bytes:

@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 from pynori import Migration
-from pynori.errors import AlreadyExists, DocumentDoesNotFit, DuplicateValue, InvalidArgument
+from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotFit, DuplicateValue, InvalidArgument
 
 FIXED_KEYS = [(int, 5), (int | None, 5), (UUID, UUID(int=5))]
 
@@ -147,3 +147,55 @@ def test_a_moved_document_is_under_the_rules_of_its_target(db):
     with pytest.raises(DuplicateValue):
         db.migrate(move_to_bills())
     assert (len(orders), len(bills)) == (3, 0)
+
+
+def put_in_batch(db, users, key):
+    with db.batch() as batch:
+        users.put({"n": 2}, id=key, batch=batch)
+
+
+def put_in_session(db, users, key):
+    with db.session() as session:
+        session.put({"n": 2}, id=key, collection=users)
+
+
+PUTS = [
+    lambda db, users, key: users.put({"n": 2}, id=key),
+    lambda db, users, key: users.put_many([{"n": 2, "key": key}], id="key"),
+    put_in_batch,
+    put_in_session,
+]
+
+
+@pytest.mark.parametrize("key", ["ada", 7, "memos/1-A"])
+def test_a_program_on_the_old_name_stores_no_second_document(db, key):
+    db.put(str(key), {"n": 1}, collection="Users")
+    users = db.collection("Users")
+    users.rename("People")
+    db.collection("People").rename("Archive")
+    db.collection("Archive").put({"n": 1}, id=key)  # The document has no trace of its move any more.
+    for put in PUTS:
+        with pytest.raises(CollectionMismatch):
+            put(db, users, key)
+    with pytest.raises(AlreadyExists):
+        users.insert({"n": 2}, id=key)
+    assert not users.delete(key)
+    assert (len(users), contents(db)) == (0, {str(key): 1})
+    assert db.collection("Others").put({}, id=key) == f"others/{key}"
+    assert users.put({}, id=users.id_of(key)) == f"users/{key}"
+
+
+def test_an_upsert_on_the_old_name_stores_no_second_document(db):
+    kind, _ = order_classes(str)
+    db.put("ada", {"n": 1}, collection="Orders")
+    orders = db.collection(kind, "Orders", unique=["n"])
+    db.collection("Orders").rename("Archive")
+    with pytest.raises(CollectionMismatch):
+        orders.upsert(kind("ada", 1), on="n")
+    assert len(orders) == 0
+
+
+@pytest.mark.parametrize("flag", ["merge", "full_ids"])
+def test_a_string_confirms_nothing(db, flag):
+    with pytest.raises(InvalidArgument, match=f"{flag} must be True or False"):
+        db.collection("Orders").rename("Archive", **{flag: "no"})
