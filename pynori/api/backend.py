@@ -26,7 +26,7 @@ import msgspec
 from pynori import limits
 from pynori.api.document import METADATA, Document, body_of, stored_members
 from pynori.api.names import folded
-from pynori.api.records import Answer, ReceivedDocument, Response, Stored, Written, read_answer
+from pynori.api.records import Answer, ReceivedDocument, Response, Stored, Written, documents_in, read_answer
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.values import to_json
 from pynori.api.write_order import WriteOrder
@@ -78,12 +78,16 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     twin_id: str = ""  # The put must not create a document if its collection has this one (`twins.py`).
 
 
-def _size_of_id(id: str) -> int:
-    """Return the size of an id in bytes. Raises InvalidArgument if it has no form in UTF-8."""
+def _validate_id(id: object) -> None:
+    """Raise InvalidArgument unless an id is a string with a form in UTF-8, and LimitExceeded if that is too long."""
+    if not isinstance(id, str):
+        raise InvalidArgument(f"an id must be a string, got {id!r:.60}")
     try:
-        return len(id.encode())
+        size = len(id.encode())
     except UnicodeEncodeError:
         raise InvalidArgument(f"an id must not contain an unpaired surrogate, got {id!r:.60}") from None
+    if size > limits.ID_SIZE_BYTES_MAX:
+        raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
 
 
 class Transaction:
@@ -112,22 +116,24 @@ class Transaction:
         self.closed_message = ""  # why further commands are refused, or "" while they are not
         self._adding = threading.Lock()  # coroutines add from several threads
         for command in commands:
-            self.add(command)
+            self._append(command)
 
     def add(self, command: Command) -> None:
         """Add a command. Raises InvalidArgument, InvalidJson or LimitExceeded, and adds nothing then."""
         with self._adding:
             if self.closed_message:
                 raise InvalidArgument(self.closed_message)
-            if self._native is not None:
-                _add_native(self._native, command)
-            elif not isinstance(command.id, str):
-                raise InvalidArgument(f"an id must be a string, got {command.id!r:.60}")
-            elif (size := _size_of_id(command.id)) > limits.ID_SIZE_BYTES_MAX:
-                raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
-            self.commands.append(command)
-            self.keeps_expiry |= command.keeps_expiry
-            self.size_bytes += len(command.body or b"") + len(command.id)
+            self._append(command)
+
+    def _append(self, command: Command) -> None:
+        id = command.id
+        if self._native is not None:
+            _add_native(self._native, command)
+        elif not (type(id) is str and id.isascii() and len(id) <= limits.ID_SIZE_BYTES_MAX):
+            _validate_id(id)
+        self.commands.append(command)
+        self.keeps_expiry |= command.keeps_expiry
+        self.size_bytes += len(command.body or b"") + len(id)
 
     @with_our_errors
     def _new_native(self) -> Batch:
@@ -411,6 +417,15 @@ class Backend(ABC):
     def ask(self, questions: Sequence[Question]) -> Sequence[Response]:
         """Answer some questions with one request. `read_answer` reads each response."""
 
+    def load(self, ids: Sequence[str], is_latest: bool = True) -> dict[str, Stored]:
+        """Return the documents that have some ids in any spelling, by their folded ids, from one snapshot.
+
+        `is_latest` is as in `ask_latest`.
+        """
+        question = Load(tuple({folded(id): id for id in ids}.values()))
+        response = self.ask_latest(question) if is_latest else self.ask([question])[0]
+        return documents_in(read_answer(response))
+
     def find_directly(self, collection: str, plan_json: bytes, skip: int) -> tuple[Sequence[Stored], int] | None:
         """Run a short find (`documents/finds.py`) in the caller's thread, and return its results and its total.
 
@@ -507,18 +522,18 @@ class Backend(ABC):
         if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
             return
         try:
-            texts = read_answer(self.ask_latest(Load(tuple(versions)))).results
+            documents = self.load(list(versions))
         except DocumentConflict:  # the transaction may be its resolution
             return
-        documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]
-        current = {folded(document.id): document.change_vector for document in documents}
+        current = {key: document.change_vector for key, document in documents.items()}
         for id, expected in versions.items():
             if (actual := current.get(folded(id), "")) != expected:
                 message = f"document '{id}' must have the change vector '{expected}', got '{actual}'"
                 raise ConcurrencyError(message, document_id=id, expected=expected, actual=actual)
 
-    def put(self, command: Command) -> Written:
-        return self.write(Transaction([command]))[0]
+    def put(self, command: Command, free_id: str = "") -> Written:
+        """Write one document. Raises ConcurrencyError if there is a `free_id`, and a document has it."""
+        return self.write(Transaction([command], {free_id: ""} if free_id else None))[0]
 
     def retried(self, id: str, attempt: Callable[[], T]) -> T:
         """Call `attempt`, which reads and writes the document `id`, and repeat it while it raises ConcurrencyError.

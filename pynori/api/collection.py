@@ -328,7 +328,7 @@ class Collection[T]:
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             command = documents.command_for(value, members, id, expected)
             try:
-                return self._database.write(Transaction([command], checks))[0].id
+                return self._database.put(command, *checks).id
             except ConcurrencyError as error:
                 if not (folded(error.document_id) in map(folded, checks) and tries_left):
                     raise

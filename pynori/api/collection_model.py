@@ -128,7 +128,7 @@ class CollectionModel[T](ClassModel[T], Locked):
     @property
     def owns_unmarked(self) -> bool:
         self.prepare()
-        return self._unmarked.is_own
+        return self._standing.unmarked.is_own
 
     @property
     def has_relatives(self) -> bool:
@@ -238,9 +238,11 @@ class CollectionModel[T](ClassModel[T], Locked):
     def _require_good_aliases(self) -> None:
         self._plain._require_good_aliases()
 
-    def dump(self, value: Any) -> Members:
-        members = super().dump(value)
-        return members if self.owns_unmarked or not isinstance(value, self._classes) else self._marked(members)
+    def text(self, value: Any) -> bytes:
+        text = self._plain.text(value)
+        if self.owns_unmarked or not isinstance(value, self._classes):
+            return text
+        return to_json(self._marked(members_of(text)))
 
     def with_changes(self, baseline: Baseline, value: T, after: Members, id: str, is_new: bool = False) -> Members:
         self.prepare(writes=True)

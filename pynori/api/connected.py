@@ -272,15 +272,16 @@ class Connected(Locked):
             return write_keeping_expiry(self.backend, transaction)
         return self.backend.write(transaction)
 
-    def put(self, command: Command) -> Written:
+    def put(self, command: Command, free_id: str = "") -> Written:
+        """As `write`, for the arguments of `Backend.put`."""
         if command.keeps_expiry:
-            return self.write(Transaction([command]))[0]
+            return self.write(Transaction([command], {free_id: ""} if free_id else None))[0]
         stop_if_cancelled(begins_write=True)
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
         if not self._has_declared:
             self.declare_for([command])
-        return self.backend.put(command)
+        return self.backend.put(command, free_id)
 
     def note_declaring_model(self, rules: Iterable[Declared], model: Model[Any]) -> None:
         with self._lock:

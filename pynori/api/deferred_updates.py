@@ -9,12 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from pynori.api.backend import Load
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.keys import are_same_ids, collision, is_same_id
 from pynori.api.names import folded
-from pynori.api.results import read_answer, received
 from pynori.api.tracking import Tracked
 from pynori.errors import InvalidArgument
 
@@ -47,7 +45,7 @@ class DeferredUpdates:
             del self.targets[folded(id)]
 
     def _target_of(self, id: str) -> _Target | None:
-        target = self.targets.get(folded(id))
+        target = self.targets.get(folded(id)) if self.targets else None
         return target if target is not None and are_same_ids(target.collection.name, id, target.id) else None
 
     def move_into(self, tracked: Tracked) -> None:
@@ -60,9 +58,7 @@ class DeferredUpdates:
         """Read the documents in one request, and return them with their updates. Raises DocumentDoesNotExist."""
         if not self.targets:
             return []
-        load = Load(tuple(target.id for target in self.targets.values()))
-        versions = map(received, read_answer(self._database.backend.ask_latest(load)).results)
-        latest = {folded(stored.id): stored for stored in versions if stored is not None}
+        latest = self._database.backend.load([target.id for target in self.targets.values()])
         updated = []
         for key, target in self.targets.items():
             stored = latest.get(key)

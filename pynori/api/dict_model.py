@@ -162,9 +162,17 @@ class Model[T]:
         """Return whether a tag field, rather than `@class`, may mark a document as foreign."""
         return False
 
+    def text(self, value: Any) -> bytes:
+        """Return the JSON of a value, without reading it back. Raises InvalidArgument."""
+        return object_text(value, None)
+
     def dump(self, value: Any) -> Members:
-        """Return the JSON of each property of a value, without reading it back. Raises InvalidArgument."""
-        return members_of(object_text(value, None))
+        """As `text`, for each property."""
+        return members_of(self.text(value))
+
+    def replaces_plainly(self, value: Any, text: bytes) -> bool:
+        """Return True only if the `text` of a changed value can replace an earlier one without `with_changes`."""
+        return True
 
     def usual_text(self, value: Any) -> bytes | None:
         """The fast path of `members`. Return the JSON of a value that has properties and no metadata, and otherwise

@@ -8,10 +8,11 @@ put, including its `@metadata`.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import timedelta
 from numbers import Real
+from operator import attrgetter, methodcaller
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -24,6 +25,8 @@ from pynori.errors import InvalidArgument, InvalidJson
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 if TYPE_CHECKING:
+    from pynori_core.documents import StoredDocument
+
     from pynori.api.records import Stored, Written
 
 METADATA = "@metadata"
@@ -42,8 +45,18 @@ Members = dict[str, Any]  # the properties of a document, most of them as JSON t
 class _DecodedDict(dict[str, Any]):
     """A dict that knows the stored digits of its floats. Its copies are plain dicts unless a value would change."""
 
-    __slots__ = ("_source",)
-    _source: bytes  # the JSON that it was decoded from; not set if there is none
+    __slots__ = ("_stored",)
+    _stored: bytes | StoredDocument  # what it was built from; not set if there is none
+
+    @property
+    def _source(self) -> bytes:
+        """The JSON that it stands for. Raises AttributeError if it was not read from a database."""
+        stored = self._stored
+        return stored if isinstance(stored, bytes) else stored.json
+
+    @_source.setter
+    def _source(self, text: bytes) -> None:
+        self._stored = text
 
     def copy(self) -> dict[str, Any]:
         """Return the fields with their stored digits, and without the id or the metadata."""
@@ -67,7 +80,7 @@ class _DecodedDict(dict[str, Any]):
         state: Any = super().__getstate__()
         if hasattr(self, "_source"):
             _, slots = state
-            del slots["_source"]
+            del slots["_stored"]
             if (exact := as_stored(self)) is not self:
                 slots["_source"] = source_of(exact)
         return state
@@ -102,9 +115,11 @@ class Document(_DecodedDict):
 
     @classmethod
     def of(cls, stored: Stored) -> Document:
-        """Decode a stored document."""
+        """Decode a stored document. The engine builds that of its own row without JSON."""
+        if hasattr(stored, "to_dict") and decoder.get() is _decode_plainly:
+            return stored.to_dict(cls, decode)
         made = _new_dict(cls)
-        made._source = text = stored.json
+        made._stored = text = stored.json
         try:
             fields = decoder.get()(text)
         except msgspec.ValidationError:
@@ -121,10 +136,17 @@ class Document(_DecodedDict):
         return made
 
     @classmethod
+    def of_results(cls, versions: Sequence[Stored]) -> Iterator[Document]:
+        """Decode the results of a query, which have no etags."""
+        if versions and hasattr(versions[0], "to_dict") and decoder.get() is _decode_plainly:
+            return map(methodcaller("to_dict", cls, decode, True), versions)
+        return map(cls.from_json, map(attrgetter("json"), versions))
+
+    @classmethod
     def from_json(cls, text: bytes | msgspec.Raw) -> Document:
         """Decode a document of a response, whose metadata has its id and version."""
         document = _new_dict(cls)
-        document._source = bytes(text)  # A Raw would keep the whole response in memory.
+        document._stored = bytes(text)  # A Raw would keep the whole response in memory.
         try:
             document.update(decoder.get()(text))
         except msgspec.ValidationError:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.api import edits, keys, queries
-from pynori.api.backend import Command, Edited, Load
+from pynori.api.backend import Command, Edited
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import (
@@ -39,7 +39,7 @@ from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import DICTS, Model
 from pynori.api.names import folded, is_possible_id
 from pynori.api.records import ReceivedDocument
-from pynori.api.results import Results, fresh_answer, read_answer, received
+from pynori.api.results import Results, fresh_answer, received
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
@@ -64,7 +64,7 @@ class Documents[T]:
         self.model = model
         self.prefix = id_prefix(name) if name else ""
         # The last bytes of each document's JSON: a comma, the metadata with the collection, and the closing brace.
-        self._ending = b"," + body_of({}, name)[1:]
+        self.ending = b"," + body_of({}, name)[1:]
 
     @cached_property
     def root(self) -> FieldPath:
@@ -92,7 +92,7 @@ class Documents[T]:
         database = self.database
         if database.backend.is_local and not any(map(database.read, ids)):
             return self.id_of(key)
-        versions = self._load_any(ids, is_for_write)
+        versions = database.backend.load(ids, is_for_write)
         return self._id_among(key, self._own_among(versions), self._moved_among(versions))
 
     def _id_among(self, key: Key, own: Mapping[str, Stored], moved: Mapping[str, Stored]) -> str:
@@ -140,7 +140,7 @@ class Documents[T]:
 
     def other_id_of(self, key: Key) -> str:
         """Return the id that should be free when a key gets a new document, or ""."""
-        return keys.other_id_of(self.prefix, key) or self.twin_of(self.id_of(key))
+        return keys.other_id_of(self.prefix, key) or self.twin_of(keys.id_of(self.prefix, key))
 
     def with_twin(self, put: Command) -> Command:
         """Return a put for `twins.write`. A tagged id needs no check, since its generator has skipped the twins."""
@@ -177,12 +177,7 @@ class Documents[T]:
 
     def _read_any(self, ids: Sequence[str]) -> dict[str, Stored]:
         """Read documents of any collection, by folded id."""
-        backend = self.database.backend
-        if backend.is_local or not ids:
-            versions = map(self.database.read, ids)
-        else:
-            versions = map(received, read_answer(backend.ask_latest(_load_of(ids))).results)
-        return {folded(stored.id): stored for stored in versions if stored is not None}
+        return self.database.backend.load(ids) if ids else {}
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """Return the id under which to store a value. If it ends with a slash, a number has yet to be generated."""
@@ -316,13 +311,7 @@ class Documents[T]:
 
     def _load(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
         """Return the documents of this collection that have some ids in any spelling, by their folded ids."""
-        return self._own_among(self._load_any(ids, is_latest))
-
-    def _load_any(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
-        """As `_load`, for documents of any collection."""
-        backend = self.database.backend
-        text = backend.ask_latest(_load_of(ids)) if is_latest else backend.ask([_load_of(ids)])[0]
-        return {folded(stored.id): stored for stored in map(received, read_answer(text).results) if stored is not None}
+        return self._own_among(self.database.backend.load(ids, is_latest))
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
         """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""
@@ -375,7 +364,7 @@ class Documents[T]:
         """
         if isinstance(members, bytes):
             if self.model.has_key_of(value, id, self.prefix):
-                return Command(id, members[:-1] + self._ending, expected, False, is_generated)
+                return Command(id, members[:-1] + self.ending, expected, False, is_generated)
             members = members_of(members)
         stop_if_cancelled(begins_write=False)
         self.note_id(value, members, id)
@@ -553,10 +542,6 @@ def _once_for_all_spellings(read: Callable[[str], Stored | None]) -> Callable[[s
     """Return a function like `read` that makes no second request for another spelling of an id."""
     versions: dict[str, Stored | None] = {}
     return lambda id: versions[key] if (key := folded(id)) in versions else versions.setdefault(key, read(id))
-
-
-def _load_of(ids: Iterable[str]) -> Load:
-    return Load(tuple({folded(id): id for id in ids}.values()))
 
 
 def _first_named(ids: Iterable[str], versions: Mapping[str, Stored]) -> Stored | None:

@@ -13,11 +13,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pynori.api.backend import Backend, Command, Load, Transaction
+from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import EXPIRY, METADATA, expiry_in, members_of, own_metadata
 from pynori.api.names import folded
 from pynori.api.records import Stored, Written
-from pynori.api.results import read_answer, received
 from pynori.api.values import to_json
 from pynori.documents.time_rules import EXPIRATION, ticks_of_due_date
 from pynori.errors import ConcurrencyError, DocumentConflict, DocumentDoesNotExist
@@ -49,9 +48,8 @@ def _read_versions(backend: Backend, ids: list[str]) -> dict[str, Stored | None]
     versions: dict[str, Stored | None] = {}
     if len(ids) > 1 and not backend.is_local:
         with suppress(DocumentConflict):
-            results = map(received, read_answer(backend.ask_latest(Load(tuple(ids)))).results)
-            versions = {folded(stored.id): stored for stored in results if stored is not None}
-            return {key: versions.get(key) for key in map(folded, ids)}
+            loaded = backend.load(ids)
+            return {key: loaded.get(key) for key in map(folded, ids)}
     for id in ids:
         with suppress(DocumentConflict):
             versions[folded(id)] = backend.read_latest(id)

@@ -109,10 +109,12 @@ def typed_key_of(key_type: type | None, prefix: str, id: str) -> int | UUID | No
 
 def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
     """Return the ids that a key may name. If several have documents in the collection, it names the first of them."""
-    if type(key) is int and prefix:  # The two usual cases are spelt out, since each read by key passes here.
+    if type(key) is int and prefix:  # The usual cases are spelt out, since each read by key passes here.
         return f"{prefix}{key}", str(key)
     if type(key) is str and prefix and "/" not in key and key[-1:] not in "|":
         return key, prefix + key
+    if type(key) is str and key.startswith(prefix):
+        return (key,)
     if isinstance(key, OwnId):
         return ids_for(prefix, str.__str__(key))
     id = id_of(prefix, key)

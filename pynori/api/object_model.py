@@ -318,9 +318,23 @@ class ObjectModel(Model[T]):
             check_aliases(self.kind)
             self._has_good_aliases = True
 
-    def dump(self, value: Any) -> Members:
-        self._require_good_aliases()
-        return members_of(self._text_of(value))
+    def text(self, value: Any) -> bytes:
+        if not self._has_good_aliases:
+            self._require_good_aliases()
+        return object_text(value, self._dump, type(value) is self._self_serializing_class)
+
+    def replaces_plainly(self, value: Any, text: bytes) -> bool:
+        self.prepare(writes=True)
+        return type(value) is self._reads_whole and self._is_read_back(value, text)
+
+    def _is_read_back(self, value: Any, text: bytes) -> bool:
+        try:
+            read_value = self._load(text)
+            if shapes.has_renamed_fields:
+                self._form.check(text)
+        except codec.MISFITS:
+            return False
+        return loss_of(value, read_value, self.kind) is None
 
     def members(self, value: Any) -> Members:
         """Return the properties to store, after checking that they are read back as the value. Raises
@@ -364,14 +378,8 @@ class ObjectModel(Model[T]):
         if type(value) is not self._reads_whole or not self._has_good_aliases:
             return None
         text = object_text(value, self._dump, type(value) is self._self_serializing_class)
-        try:
-            read_value = self._load(text)
-            if shapes.has_renamed_fields:
-                self._form.check(text)
-        except codec.MISFITS:
-            return None
         is_usual = len(text) > len(b"{}") and text.find(b'"@metadata"') < 0
-        return text if is_usual and loss_of(value, read_value, self.kind) is None else None
+        return text if is_usual and self._is_read_back(value, text) else None
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
         if self._vector_batch is not None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, cast, runtime_checka
 
 import msgspec
 
+from pynori.documents.prefixes import folded
 from pynori.documents.wire import COLUMNAR_MARKS
 
 if TYPE_CHECKING:
@@ -105,6 +106,12 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
         from pynori_core.encoding import Document as BinaryDocument
 
         return BinaryDocument.from_json(self.json, document=True)
+
+
+def documents_in(answer: Answer) -> dict[str, Stored]:
+    """Return the documents in the response to a load by their folded ids, without the nulls of the missing ones."""
+    documents = (ReceivedDocument.of(text) for text in answer.results if len(text) != len(b"null"))
+    return {folded(stored.id): stored for stored in documents}
 
 
 class ReceivedItem(ReceivedDocument, frozen=True):

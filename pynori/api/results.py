@@ -113,8 +113,14 @@ class Results[T]:
         timings: The output of `include timings()`.
     """
 
-    _rql = ""  # for the pickles that lack it
+    _rql = ""
     _selected_kinds: dict[str, Any] | None = None  # of each column of a `select` that has decimals
+    _found: tuple[str, Sequence[Stored]] | None = None  # the arguments of `of_find` from which `_answer` is made
+    model: Model[Any] | None = None  # that of the collection, which knows the class of unmarked documents
+    homes = NO_HOMES  # where `related` looks for keys
+    count_ahead: Callable[[], object] | None = None  # Computes `total` in advance, for the asyncio API.
+    # A session puts its own objects here.
+    read_related: Callable[[type[Any], Stored], Any] = staticmethod(_read_as)
 
     def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any, rql: str = "") -> None:
         """`read` builds the object of a whole document. `kind` is its class, which decides the types of a table's
@@ -124,19 +130,51 @@ class Results[T]:
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
-        self.model: Model[Any] | None = None  # that of the collection, which knows the class of unmarked documents
-        self.homes = NO_HOMES  # where `related` looks for keys
         self._rql = rql
-        self._count: Callable[[], int] = partial(int, answer.total_results)
-        # Computes `total` in advance, for the asyncio API.
-        self.count_ahead: Callable[[], object] | None = None
-        self.read_related: Callable[[type[Any], Stored], Any] = _read_as  # a session puts its own objects here
-        self.index = _IndexName(answer.index_name or "")
-        self.index.rows = self._rows
-        self.is_stale = answer.is_stale
-        self.highlightings: dict[str, Any] = answer.highlightings or {}
-        self.explanations: dict[str, Any] = answer.explanations or {}
-        self.timings: dict[str, Any] = answer.timings or {}
+
+    @classmethod
+    def of_find(cls, model: Model[T], collection: str, versions: Sequence[Stored], objects: list[T]) -> Results[T]:
+        """Return the results of a find, whose objects are built. Most programs never need their JSON."""
+        frameworks.encode_as_list(Results)
+        results = cls.__new__(cls)
+        results._found = collection, versions
+        results._rows = _Rows([], model.read)
+        results._rows.objects = objects
+        results._kind = model.kind
+        results.model = model
+        return results
+
+    @cached_property
+    def _answer(self) -> Answer:
+        assert self._found is not None
+        collection, versions = self._found
+        return Answer([msgspec.Raw(stored.json) for stored in versions], {}, len(versions), f"find/{collection}")
+
+    @cached_property
+    def index(self) -> _IndexName:
+        name = _IndexName(self._answer.index_name or "")
+        name.rows = self._rows
+        return name
+
+    @cached_property
+    def is_stale(self) -> bool:
+        return self._answer.is_stale
+
+    @cached_property
+    def highlightings(self) -> dict[str, Any]:
+        return self._answer.highlightings or {}
+
+    @cached_property
+    def explanations(self) -> dict[str, Any]:
+        return self._answer.explanations or {}
+
+    @cached_property
+    def timings(self) -> dict[str, Any]:
+        return self._answer.timings or {}
+
+    @cached_property
+    def _count(self) -> Callable[[], int]:
+        return partial(int, self._answer.total_results)
 
     @cached_property
     def total(self) -> int:
@@ -153,7 +191,9 @@ class Results[T]:
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy has its total, and needs no database."""
-        return vars(self) | {"_count": partial(int, self.total), "count_ahead": None, "read_related": _read_as}
+        state = {"_answer": self._answer, **vars(self)}
+        state.pop("_found", None)
+        return state | {"_count": partial(int, self.total), "count_ahead": None, "read_related": _read_as}
 
     def know(self, objects: list[T]) -> None:
         """Adopt objects that the caller has already built from the results, so that they are not built again."""
@@ -166,7 +206,7 @@ class Results[T]:
             self._selected_kinds = dict.fromkeys(kinds, Any) | exact_kinds
 
     def __len__(self) -> int:
-        return len(self._answer.results)
+        return len(self._found[1] if self._found else self._answer.results)
 
     def __iter__(self) -> Iterator[T]:
         return iter(self._rows.objects)

@@ -29,7 +29,7 @@ from pynori.api.collection import Collection, collection_of, home_of, several
 from pynori.api.computed import Computed
 from pynori.api.connected import Connected, note_version, running_transactions
 from pynori.api.deferred_updates import DeferredUpdates, Update
-from pynori.api.document import Document, Members
+from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
@@ -39,10 +39,10 @@ from pynori.api.models import model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
-from pynori.api.records import Response, Stored, metadata_of
+from pynori.api.records import Response, Stored, documents_in, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.session_commits import SessionCommits
-from pynori.api.tracking import Differences, Tracked, replace_state
+from pynori.api.tracking import Differences, State, Tracked, replace_state
 from pynori.api.unconfirmed_saves import UnconfirmedSaves
 from pynori.api.undo_log import UndoLog
 from pynori.api.write_order import ordered
@@ -142,7 +142,7 @@ class Session:
             id: The document id.
             include: Fields that contain ids of related documents, which are loaded in the same request.
         """
-        return self._load(kind, [id], include)()[0]
+        return self._get(kind, [id], include)[0]
 
     @overload
     def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
@@ -150,7 +150,7 @@ class Session:
     def get_many(self, kind: type[T] | Collection[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
     def get_many(self, kind: Kind, ids: Iterable[Key], *, include: Paths = ()) -> list[Any]:
         """Return the objects with these ids, in order, in one request. A missing document gives `None`."""
-        return self._load(kind, several(ids), include)()
+        return self._get(kind, several(ids), include)
 
     @overload
     def query(self, kind: str, condition: Condition | str = "", /, **parameters: Any) -> Results[Document]: ...
@@ -238,10 +238,19 @@ class Session:
     def _collection(self, kind: Kind) -> Documents[Any]:
         return (kind if isinstance(kind, Collection) else home_of(self._database, kind)).documents
 
+    def _get(self, kind: Kind, keys: Iterable[Key], include: Paths) -> list[Any]:
+        """Load the keys that the session does not know yet, and return the objects of all."""
+        if include or self._waiting:
+            return self._load(kind, keys, include)()
+        collection = self._collection(kind)
+        ids_by_key = list(map(collection.ids_for, keys))
+        if ids_to_load := [id for ids in ids_by_key for id in self._unknown(collection, ids)]:
+            self._begin_request()
+            self._note_loaded(ids_to_load, self._database.backend.load(ids_to_load, is_latest=False))
+        return [self._object_among(collection, ids) for ids in ids_by_key]
+
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
-        """Queue a load of the keys that the session does not know yet, and return a function that gives all their
-        objects.
-        """
+        """As `_get`, but queue the load, and return a function that gives the objects."""
         collection = self._collection(kind)
         ids_by_key = list(map(collection.ids_for, keys))
         ids_to_load = {
@@ -253,12 +262,14 @@ class Session:
         def objects() -> list[Any]:
             if get_response is not None:
                 answer = read_answer(get_response())
-                loaded = {folded(stored.id): stored for stored in map(received, answer.results) if stored is not None}
-                self._note({key: loaded.get(key) for key in ids_to_load})
+                self._note_loaded(ids_to_load.values(), documents_in(answer))
                 self._note_included(answer.includes)
             return [self._object_among(collection, ids) for ids in ids_by_key]
 
         return objects
+
+    def _note_loaded(self, ids: Iterable[str], loaded: Mapping[str, Stored]) -> None:
+        self._note({key: loaded.get(key) for key in map(folded, ids)})
 
     def _unknown(self, collection: Documents[Any], ids: Sequence[str]) -> list[str]:
         """Return those of a key's ids that have to be loaded. One that has a document makes the later ones needless."""
@@ -273,14 +284,14 @@ class Session:
         return unknown
 
     def _is_deleted(self, stored: Stored) -> bool:
-        deletion = self._deleted.get(folded(stored.id))
+        deletion = self._deleted.get(folded(stored.id)) if self._deleted else None
         return deletion is not None and is_same_id(deletion[0].id, stored)
 
     def _other_spelling(self, id: str) -> str:
         """Return the id of the document that the session knows in the place of this one, or "" if there is none."""
-        if (tracked := self._tracked.get(folded(id))) is not None:
+        if (tracked := self._tracked.get(key := folded(id))) is not None:
             return "" if are_same_ids(tracked.collection.name, id, tracked.id) else tracked.id
-        stored = self._known.get(folded(id))
+        stored = self._known.get(key)
         return "" if stored is None or is_same_id(id, stored) or self._is_deleted(stored) else stored.id
 
     def _note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
@@ -743,7 +754,7 @@ class Session:
             for tracked in changed:
                 _call(self.hooks.after_save, tracked.event())
 
-    def _write_changes(self, commits: SessionCommits, states: dict[Tracked, Members | None]) -> None:
+    def _write_changes(self, commits: SessionCommits, states: dict[Tracked, State | None]) -> None:
         """Try the write of a save once."""
         changed = [*states, *self._deferred.apply_to_latest()]
         deletes = [command for command, _ in self._deleted.values()]
@@ -773,7 +784,7 @@ class Session:
         if self._first_read or self._query_guards:
             self._commits().commit([], self._first_read)
 
-    def _changed(self) -> dict[Tracked, Members | None]:
+    def _changed(self) -> dict[Tracked, State | None]:
         """Return the objects to write, each with its `changed_state`.
 
         Writing those of an unconfirmed save makes it fail if it arrives late.

@@ -46,11 +46,26 @@ Differences = dict[str, tuple[Any, Any]]  # by property, its value before and no
 _ENCODINGS_MAX = 4  # An object may never give the same JSON twice, as when a serializer reads the clock.
 
 
+class State(msgspec.Struct, frozen=True, gc=False):
+    """The JSON of an object and that of its metadata, at one time."""
+
+    text: bytes
+    metadata: bytes
+
+    @property
+    def members(self) -> Members:
+        return members_of(self.text) | {METADATA: msgspec.Raw(self.metadata)}
+
+    def is_all_of(self, document: bytes) -> bool:
+        """Return whether the JSON of a document has exactly these properties, followed by its metadata."""
+        return document.startswith(self.text[:-1] + b',"@metadata":')
+
+
 class Put(NamedTuple):
     """The command that saves an object, and the state of the object from which it was built."""
 
     command: Command
-    state: Members
+    state: State
     layout: Layout | None
 
 
@@ -75,7 +90,7 @@ class Tracked:
         self.is_generated = False
         self._metadata_source = value if isinstance(value, Document) else None  # A later put may replace `value`.
         self._has_kept_expiry = False  # The last save may have stored another expiry than that of `metadata`.
-        self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
+        self._saved: State | None = None  # The `_state` when it was last read or saved. None if it never was.
         self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
         self._parsed: Baseline | None = None
         self._layout: Layout | None = None  # of the object at the time of `_saved`
@@ -84,9 +99,13 @@ class Tracked:
         self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
         if stored is not None:
             state = self._state()
-            self._note_version(stored.json, state, collection.model.layout(value, stored.json, state))
+            self._note_version(stored.json, state, self._layout_for(stored.json, state))
 
-    def _note_version(self, text: bytes, state: Members, layout: Layout | None) -> None:
+    def _layout_for(self, text: bytes, state: State) -> Layout | None:
+        model = self.collection.model
+        return model.layout(self.value, text, state.members) if model.shapes and not state.is_all_of(text) else None
+
+    def _note_version(self, text: bytes, state: State, layout: Layout | None) -> None:
         """Record that a state of the object corresponds to this stored JSON."""
         self._unparsed = text
         self._saved = state
@@ -99,7 +118,7 @@ class Tracked:
         """The stored version, or what an update by fields has made of it. Only a changed object needs it."""
         if self._unparsed is not None and self._saved is not None:
             members, self._stored_metadata = stored_members(self._unparsed)
-            before = self._saved.copy()
+            before = self._saved.members
             del before[METADATA]
             self._parsed = Baseline(members, before, self._layout)
             self._unparsed = None
@@ -110,22 +129,25 @@ class Tracked:
         self._parsed = Baseline(stored, before, self.collection.model.layout(self.value, stored, before))
         self._baseline_value = self.value
 
-    def _state(self) -> Members:
-        """Return the JSON of each property of the object as it is now, including its metadata."""
-        return self.collection.model.dump(self.value) | {METADATA: msgspec.Raw(to_json(self.metadata))}
+    def _state(self) -> State:
+        return State(self.collection.model.text(self.value), to_json(self.metadata))
 
     @property
     def has_changed(self) -> bool:
         return self.changed_state() is not None
 
-    def changed_state(self) -> Members | None:
+    def changed_state(self) -> State | None:
         """Return the present state for `prepare_put`, or None if there is nothing to save."""
         state = self._state()
-        return state if self._is_assigned or state != self._saved else None
+        saved = self._saved
+        if self._is_assigned or saved is None:
+            return state
+        # Another order of the properties is no change.
+        return None if state == saved or state.members == saved.members else state
 
     def differences(self) -> Differences:
-        before = self._saved or {METADATA: msgspec.Raw(b"{}")}
-        now = self._state()
+        before = (self._saved or State(b"{}", b"{}")).members
+        now = self._state().members
         return {
             name: (decode(before.get(name, b"null")), decode(now.get(name, b"null")))
             for name in before | now
@@ -135,12 +157,14 @@ class Tracked:
     def event(self) -> DocumentEvent:
         return DocumentEvent(self.id, self.value, self.metadata)
 
-    def prepare_put(self, state: Members | None) -> Put:
+    def prepare_put(self, state: State | None) -> Put:
         """Return the put that saves the object. An earlier result of `changed_state` spares one encoding.
 
         An asyncio save may run in a thread while a task edits the object. The object is then encoded again.
         """
         state = state or self._state()
+        if self._needs_no_merge(state):
+            return Put(Command(self.id, state.text[:-1] + self.collection.ending, self.expected), state, None)
         for _ in range(_ENCODINGS_MAX - 1):
             try:
                 put = self._put(state)
@@ -153,12 +177,28 @@ class Tracked:
             state = later_state
         return self._put(state)  # The state was taken first, so a further edit still counts as a change.
 
-    def _put(self, state: Members) -> Put:
+    def _needs_no_merge(self, state: State) -> bool:
+        """Return whether the stored version has nothing that the object lacks, and its new JSON can replace that."""
+        saved = self._saved
+        return (
+            saved is not None
+            and self._unparsed is not None
+            and self.value is self._baseline_value
+            and not self._has_kept_expiry
+            and saved.is_all_of(self._unparsed)
+            and state.metadata == saved.metadata
+            and self.collection.ending == b',"@metadata":%b}' % state.metadata
+            and state.text != b"{}"
+            and b'"@metadata"' not in state.text
+            and self.collection.model.replaces_plainly(self.value, state.text)
+        )
+
+    def _put(self, state: State) -> Put:
         command = self._command(state)
         assert command.body is not None
-        return Put(command, state, self.collection.model.layout(self.value, command.body, state))
+        return Put(command, state, self._layout_for(command.body, state))
 
-    def _command(self, state: Members) -> Command:
+    def _command(self, state: State) -> Command:
         model = self.collection.model
         if self._saved is None:
             source = self._metadata_source
@@ -168,13 +208,13 @@ class Tracked:
             members = model.members(self.value) | {METADATA: carried}
             put = self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
             return self.collection.with_twin(put)
-        after = state.copy()
-        metadata_now = after.pop(METADATA)
+        after = state.members
+        del after[METADATA]
         members = self._members(after)
         metadata = self._stored_metadata
-        if metadata_now != self._saved[METADATA]:
-            metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
-        keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved[METADATA])) == expiry_in(self.metadata)
+        if state.metadata != self._saved.metadata:
+            metadata = merged_members(metadata, members_of(self._saved.metadata), members_of(state.metadata))
+        keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved.metadata)) == expiry_in(self.metadata)
         body = body_of(members | {METADATA: metadata}, self.collection.name)
         return Command(self.id, body, self.expected, keeps_expiry=keeps_expiry)
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pynori import limits
-from pynori.api.backend import Command, Load, Transaction
+from pynori.api.backend import Command, Transaction
 from pynori.api.connected import Connected
 from pynori.api.keys import are_same_ids, is_same_id, twin_collision
 from pynori.api.names import folded
 from pynori.api.records import Stored, Written, metadata_of
-from pynori.api.results import read_answer, received
 from pynori.errors import ConcurrencyError
 
 _SPARE_COMMAND_COUNT = 8  # A server adds commands to a batch, such as its receipt.
@@ -50,9 +49,7 @@ def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
 
 def _find_free_twins(database: Connected, puts: Sequence[Command], last_commands: dict[str, Command]) -> list[str]:
     """Return the twins that have no document. Raise the error of `write` if a put would create a pair."""
-    ids = {folded(id): id for put in puts for id in (put.id, put.twin_id)}
-    results = read_answer(database.backend.ask_latest(Load(tuple(ids.values())))).results
-    versions = {folded(stored.id): stored for stored in map(received, results) if stored is not None}
+    versions = database.backend.load([id for put in puts for id in (put.id, put.twin_id)])
     for put in puts:
         twin = versions.get(folded(put.twin_id))
         is_stored = _is_twin(put, twin)

@@ -14,9 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from pynori.api.backend import Load
 from pynori.api.names import folded
-from pynori.api.results import read_answer, received
 from pynori.api.rule_readings import joined_path, split_path
 from pynori.documents.unique_rules import FieldType, Path, UnfitRule, UniqueRule, value_under
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
@@ -196,5 +194,5 @@ def _read_suspects(documents: Documents[Any], stored_rules: list[UniqueRule], ne
         return
     ids = list(dict.fromkeys(chain.from_iterable(filter(None, ids_by_rule))))
     for start in range(0, len(ids), _LOAD_IDS_MAX):
-        (response,) = backend.ask([Load(tuple(ids[start : start + _LOAD_IDS_MAX]))])
-        yield from filter(documents.is_in_collection, filter(None, map(received, read_answer(response).results)))
+        versions = backend.load(ids[start : start + _LOAD_IDS_MAX], is_latest=False)
+        yield from filter(documents.is_in_collection, versions.values())

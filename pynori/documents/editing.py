@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, key_of
+from pynori_core.encoding import Document
 from pynori_core.writer import edit_batch, refusal_name
 
 from pynori import limits
@@ -123,13 +124,23 @@ def _find_candidates(
         raise EditDeclined("a find needs the name of a collection")
     collection_key = key_of(edit.collection)
     plan = parse_plan(plan_json)
-    # A queue is polled, so a claim gets its index at once.
-    database.value_indexes.prepare(collection_key, plan, edit.scans_first and not edit.is_claim, before_blocking)
+    if (candidates := _read_candidates(database, collection_key, plan, is_prepared=False)) is None:
+        # A queue is polled, so a claim gets its index at once.
+        database.value_indexes.prepare(collection_key, plan, edit.scans_first and not edit.is_claim, before_blocking)
+        candidates = _read_candidates(database, collection_key, plan, is_prepared=True)
+    assert candidates is not None
+    return candidates
+
+
+def _read_candidates(database: Database, collection_key: bytes, plan: Document, is_prepared: bool) -> Candidates | None:
+    """Run a find. Return None if it asks something of the indexes, unless that `is_prepared`."""
     with closing(database.snapshot()) as snapshot:
+        find = begin_find(snapshot, collection_key, plan)
+        if not is_prepared and (find.wanted_columns or find.idle_number):
+            return None
         if snapshot.conflicted_collections():
             raise EditDeclined("a document is in conflict")
-        find = finish_find(begin_find(snapshot, collection_key, plan))
-        return Candidates(find.ids(), snapshot.counts()[2])
+        return Candidates(finish_find(find).ids(), snapshot.counts()[2])
 
 
 def build_batch(collection: str, plan: bytes, ids: list[str]) -> Batch:

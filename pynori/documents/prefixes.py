@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 
 from pynori.documents.numbers import id_prefix
-from pynori.letters import to_lower
 
 # It contains a slash, so that no key changes its id which earlier releases have put after the prefix.
 SUFFIX = "/~"
@@ -22,7 +21,7 @@ def folded(name: str) -> str:
     `str.lower` gives other results for some Turkish and Greek letters.
     """
     if name.isascii():
-        return to_lower(name)
+        return name.casefold()  # For ASCII, this is the lower case.
     from pynori.text.filters import lower
 
     return lower(name)

@@ -37,11 +37,12 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Edited, Load, Query, Question, Transaction
+from pynori.api.backend import Backend, Command, Edited, Query, Question, Transaction
 from pynori.api.document import Document
 from pynori.api.inline import Budget, NeedsThread, inline_read, require_thread
+from pynori.api.names import folded
 from pynori.api.options import Options
-from pynori.api.records import Response, Stored
+from pynori.api.records import Response, Stored, Written
 from pynori.api.snapshot import Scan, sizes
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogChange
@@ -280,6 +281,16 @@ class Held(Backend):
         self.expiry.settle()
         return self._reader.head(id)
 
+    def load(self, ids: Sequence[str], is_latest: bool = True) -> dict[str, Stored]:
+        try:
+            self.expiry.settle()
+            if (budget := inline_read.budget) is not None:
+                self._charge_load(ids, budget)
+            versions = self._reader.get_many(ids)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return {folded(stored.id): stored for stored in versions if stored is not None}
+
     def find_directly(self, collection: str, plan_json: bytes, skip: int) -> tuple[list[StoredDocument], int] | None:
         try:
             self.expiry.settle()
@@ -296,19 +307,18 @@ class Held(Backend):
         if isinstance(question, Query):
             return self._queries_for(question).answer(question)[0]
         if (budget := inline_read.budget) is not None:
-            return self._load_inline(question, budget)
+            if question.includes:
+                raise NeedsThread
+            self._charge_load(question.ids, budget)
         return self._reader.load(list(question.ids), list(question.includes)).body
 
-    def _load_inline(self, load: Load, budget: Budget) -> bytes:
-        """Load documents, after charging them one by one, since each may be large."""
-        if load.includes:
-            raise NeedsThread
-        budget.charge_documents(len(load.ids), 0)
-        for id in load.ids:
+    def _charge_load(self, ids: Sequence[str], budget: Budget) -> None:
+        """Charge some documents one by one, since each may be large."""
+        budget.charge_documents(len(ids), 0)
+        for id in ids:
             with contextlib.suppress(EngineError):  # The load decides what is an error.
                 if (stored := self._reader.get(id)) is not None:
                     budget.charge_documents(0, len(stored.json))
-        return self._reader.load(list(load.ids), []).body
 
     @with_our_errors
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
@@ -460,16 +470,18 @@ class Held(Backend):
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks, is_native=True)
 
-    def put(self, command: Command) -> CommandResult:
+    def put(self, command: Command, free_id: str = "") -> Written:
         """Write one document. This fast path builds no `Transaction`, unless a transaction may have precedence."""
         if self._precedence and self._precedence.entries:
-            return self.write(Transaction([command]))[0]
+            return super().put(command, free_id)
         batch = Batch()
         try:
             if self.expiry.is_due():
-                self._settle_for(command.id)
+                self._settle_for(command.id, free_id)
+            if free_id:
+                batch.check(free_id, "")
             batch.put(command.id, command.body or b"", command.expected, same_spelling=True)
-            result = self._writer.execute(batch)[0]
+            result = self._writer.execute(batch)[-1]
         except EngineError as error:
             raise from_commit(error, self.folder) from error
         if self._sleepers:
@@ -478,10 +490,11 @@ class Held(Backend):
             self._start_sweeps()
         return result
 
-    def _settle_for(self, id: str) -> None:
-        """Delete expired documents only if they could matter to the put of an id."""
-        with contextlib.suppress(DocumentConflict):  # The put resolves it.
-            self.read(id)
+    def _settle_for(self, *ids: str) -> None:
+        """Delete expired documents only if they could matter to a put that concerns these ids."""
+        for id in ids:
+            with contextlib.suppress(DocumentConflict):  # The put resolves it.
+                self.read(id)
         if self.unique_rules():
             self.expiry.settle()
 
@@ -577,14 +590,12 @@ class Held(Backend):
 
         return EmbeddedCommitter(self.parts().database, self.loaded_queries)
 
-    @with_our_errors
     def _write_now(self, transaction: Transaction) -> list[CommandResult]:
         results = self.execute(transaction.native)
         if self._parts is None:
             self._start_sweeps()
         return results[len(transaction.checks) :]
 
-    @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
         results = self._commit(batch)
         self._note_commit()

@@ -69,6 +69,12 @@ def release_quiet_hints():
         mutex_unlock(&listed_mutex)
 
 
+cdef void hints_shrink(Hints* hints) noexcept nogil:
+    mutex_lock(&listed_mutex)
+    shrink(hints)
+    mutex_unlock(&listed_mutex)
+
+
 cdef void hints_init(Hints* hints) noexcept nogil:
     global listed_hints
     memset(hints, 0, sizeof(Hints))

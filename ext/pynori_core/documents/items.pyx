@@ -27,7 +27,9 @@ from pynori_core.base cimport (
     copied_bytes, error_clear, error_exception, error_set, fork_forget, fork_watch, hash64, output_clear, output_init,
     output_release, raise_error, unlikely,
 )
-from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
+from pynori_core.encoding cimport (
+    BLITTABLE_OBJECT, BlittableValue, MetadataOverlay, blittable_root, document_wrap, json_write_document,
+)
 from pynori_core.storage cimport (
     PAGE_SIZE, EnvOptions, EnvStatistics, cipher_secret, env_abort, env_begin_read, env_begin_write, env_checkpoint,
     env_close, env_commit, env_confirm_or_raise, env_create, env_end_read, env_failure, env_open, env_settle,
@@ -141,6 +143,7 @@ cdef class DocumentStore:
             code = env_close(env, &error)
         if code != E_BUSY:         # the environment is freed also when its last checkpoint has failed
             self.env = NULL
+            hints_shrink(&self.hints)  # Each document that was read keeps this object alive.
         if code != OK:
             error_set(&error, code, b"cannot close the environment")
             raise_error(&error)
@@ -646,6 +649,31 @@ cdef class StoredDocument:
         cdef size_t size = 0
         cdef const char* text = flags_words(self.item.header.flags, &size)
         return PyUnicode_DecodeASCII(text, <Py_ssize_t>size, NULL)
+
+    def to_dict(self, type kind not None, object decode_json, bint is_query_result=False):
+        """Return the properties as a `kind`, which is `Document` of `pynori/api/document.py`, with its attributes.
+
+        `decode_json` gets the text of each number that fits neither a float nor 64 bits. A query's result has the
+        attributes that it would have if it had come as JSON.
+        """
+        cdef BlittableValue root
+        if self.form != FORM_FULL or blittable_root(self.item.body, self.item.body_size, &root) != OK \
+                or root.type != BLITTABLE_OBJECT:
+            raise_written(E_INVALID)
+        document = new_dict(kind)
+        add_properties(document, &root, decode_json)
+        cdef dict metadata = take_metadata(document)
+        if self.item.header.flags:
+            metadata.pop("@flags", None)
+            metadata["@flags"] = self.flags
+        document._stored = self
+        document.metadata = metadata
+        document.id = self.id
+        document.change_vector = self.change_vector
+        document.last_modified = self.last_modified
+        document.collection = (metadata.get("@collection") or "@empty") if is_query_result else self.collection
+        document.etag = 0 if is_query_result else self.item.etag
+        return document
 
     def __repr__(self):
         return f"StoredDocument({self.id!r} {self.change_vector})"

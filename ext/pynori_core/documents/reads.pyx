@@ -88,6 +88,24 @@ cdef class DocumentReader:
                 raise
             raise self.translate(error) from error
 
+    def get_many(self, ids):
+        """The document of each id, or None, from one snapshot."""
+        cdef Snapshot snapshot
+        cdef list documents = []
+        cdef int code
+        store_enter_or_raise(self.store)
+        code = snapshot_begin(self.store, &snapshot)
+        try:
+            if code != OK:
+                raise snapshot_exception(&snapshot, code)
+            for id in ids:
+                let_others_run(<size_t>len(documents))
+                documents.append(snapshot_document(self.store, &snapshot, text_of(id), FORM_FULL))
+        finally:
+            snapshot_end(&snapshot)
+            store_leave_or_raise(self.store)
+        return documents
+
     def head(self, str id not None):
         """As get, without JSON."""
         return read_one(self.store, id, FORM_NONE)
@@ -152,32 +170,35 @@ cdef bint has_expiry(const Item* item) noexcept nogil:
 
 
 cdef StoredDocument read_one(DocumentStore store, str id, ItemForm form):
-    cdef uint8_t key[ID_KEY_SIZE_MAX]
-    cdef size_t key_size
     cdef Snapshot snapshot
-    cdef Item item
     cdef int code
-    cdef StoredDocument document = None
-    cdef object exception = None
     cdef Text text = text_of(id)
     if text.size == 0 or text.size > ID_SIZE_MAX:
         return None
     store_enter_or_raise(store)
     code = snapshot_begin(store, &snapshot)
-    key_size = identifier_key(text.data, text.size, key)
     try:
-        if code == OK:
-            code = snapshot_find(&snapshot, key, key_size, &item)
-        if code == OK:
-            document = stored_document(store, &snapshot, &item, form)
-        elif code != E_NOT_FOUND:
-            exception = snapshot_find_exception(&snapshot, code, key, key_size)
+        if code != OK:
+            raise snapshot_exception(&snapshot, code)
+        return snapshot_document(store, &snapshot, text, form)
     finally:
         snapshot_end(&snapshot)
         store_leave_or_raise(store)
-    if exception is not None:
-        raise exception
-    return document
+
+
+cdef StoredDocument snapshot_document(DocumentStore store, Snapshot* snapshot, Text id, ItemForm form):
+    """Return the document with an id, or None. Raises ConflictError too."""
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef Item item
+    if id.size == 0 or id.size > ID_SIZE_MAX:
+        return None
+    cdef size_t key_size = identifier_key(id.data, id.size, key)
+    cdef int code = snapshot_find(snapshot, key, key_size, &item)
+    if code == E_NOT_FOUND:
+        return None
+    if code != OK:
+        raise snapshot_find_exception(snapshot, code, key, key_size)
+    return stored_document(store, snapshot, &item, form)
 
 
 # ---- loading with includes

@@ -12,11 +12,9 @@ from contextlib import closing
 from itertools import chain, count, islice
 from typing import Final
 
-from pynori.api.backend import Load
 from pynori.api.connected import Connected
 from pynori.api.names import folded
 from pynori.api.records import Stored
-from pynori.api.results import read_answer, received
 
 Entry = tuple[str, int]  # a key, and the size of its document
 _CHUNK_ENTRIES: Final = 400  # Old versions of SQLite allow 999 parameters.
@@ -58,9 +56,8 @@ class Source:
         if backend.is_local or not keys:
             versions = dict(zip(keys, map(self.database.read, keys), strict=True))
         else:
-            texts = read_answer(backend.ask_latest(Load(tuple(keys)))).results
             versions = dict.fromkeys(keys)
-            versions.update((folded(stored.id), stored) for stored in map(received, texts) if stored is not None)
+            versions.update(backend.load(keys))
         return versions
 
     def generate_id(self, prefix: str) -> str:

@@ -7,8 +7,9 @@ result, or if a result does not fit its class. `matching.py` then reads the sele
 from __future__ import annotations
 
 from collections.abc import Sequence
-from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
+
+import msgspec
 
 from pynori.api.connected import running_transactions
 from pynori.api.document import Document
@@ -28,10 +29,8 @@ from pynori.documents.finds import ALL_MATCHES, DOUBTED, FindMode, with_page
 from pynori.errors import DocumentDoesNotFit
 from pynori.runtime.scheduling.waits import run_blocking
 
-_json_of = attrgetter("json")
 
-
-class Page[T](NamedTuple):
+class Page[T](msgspec.Struct):
     objects: list[T]
     versions: Sequence[Stored]
     total: int  # as the database gives it for the `count_max` of the find
@@ -51,7 +50,7 @@ def read_page[T](documents: Documents[T], criteria: Criteria, limit: int | None,
     if total >= DOUBTED:
         return None
     model = documents.model
-    unread: Any = map(Document.from_json, map(_json_of, versions)) if model is DICTS else map(model.read, versions)
+    unread: Any = Document.of_results(versions) if model is DICTS else map(model.read, versions)
     try:
         objects = list(unread) if len(versions) <= LOOP_ROWS_MAX else run_blocking(list, unread)
     except DocumentDoesNotFit:

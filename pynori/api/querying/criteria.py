@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 import msgspec
 
@@ -48,7 +48,7 @@ class Scope(Protocol):
     def delete(self, record: object) -> None: ...
 
 
-class Criteria(NamedTuple):
+class Criteria(msgspec.Struct, frozen=True):
     conditions: tuple[Condition, ...] = ()
     order: tuple[SortKey, ...] = ()
     limit: int | None = None

@@ -21,6 +21,7 @@ from pynori.api.querying import writing
 from pynori.api.querying.conditions import Condition
 from pynori.api.querying.edit_plans import condition_tree
 from pynori.api.querying.find_plans import encode_plan, find_plan
+from pynori.api.querying.find_shapes import fill_template
 from pynori.api.querying.finding import named_ids
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.rql import ALWAYS
@@ -77,10 +78,12 @@ class ConditionalEdit:
 
     def _send_find(self, keys: Sequence[SortKey], limit: int, is_claim: bool = False) -> Edited | None:
         try:
-            plan = find_plan(self._documents.root, self._condition, keys, self._is_narrowed_by_rql)
-            find = msgspec.Raw(encode_plan(plan))
+            plan_json = fill_template(self._condition, tuple(keys)) or encode_plan(
+                find_plan(self._documents.root, self._condition, keys, self._is_narrowed_by_rql)
+            )
         except NeedsClient:
             return None
+        find = msgspec.Raw(plan_json)
         return self._send(limit, find=find, is_claim=is_claim, scans_first=self._documents.database.options.scan_first)
 
     def _is_narrowed_by_rql(self) -> bool:

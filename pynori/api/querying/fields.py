@@ -241,13 +241,14 @@ class Field(Fields, Computed):
 
         Every method that uses only the field's path calls this, so that neither is silently dropped.
         """
+        if not (self._ignores_case or self._is_descending):
+            return
         title = self._path.title
         if self._ignores_case:
             raise InvalidArgument(
                 f"{title}.ignoring_case() is only for order_by(). To compare, use {title}.equals_ignoring_case(value)."
             )
-        if self._is_descending:
-            raise InvalidArgument(f"-{title} is only for order_by() and the new values of an update")
+        raise InvalidArgument(f"-{title} is only for order_by() and the new values of an update")
 
     def _among(self, operands: list[Any]) -> Condition:
         self._refuse_order()

@@ -58,12 +58,20 @@ def plan_json_of(
     model = documents.model
     if documents.name[:1] in ("", "@") or (model.shapes and not _has_one_class(model)):
         return None
+    if type(condition) is AllOf and not condition.operands and not keys:
+        return None
+    plan_json = fill_template(condition, keys) or _plan_anew(documents, condition, keys, is_narrowed_by_rql)
+    return plan_json if plan_json and len(plan_json) <= PLAN_SIZE_BYTES_MAX - _PLAN_OPTIONS_SIZE_BYTES else None
+
+
+def fill_template(condition: Condition, keys: tuple[SortKey, ...]) -> bytes | None:
+    """Return the JSON of a `FindPlan` from the template of its shape, or None if it has to be planned by itself."""
     required: Sequence[Any] = condition.operands if type(condition) is AllOf else (condition,)
     shape: list[object] = [keys]
     values: list[Any] = []
     for test in required:
         if type(test) not in _SHAPED_TESTS or len(values) + len(test.operands) > _VALUES_MAX or not test.operands:
-            return _plan_anew(documents, condition, keys, is_narrowed_by_rql)
+            return None
         shape += type(test), test.path, *map(type, test.operands)
         values += test.operands
     if not required and not keys:
@@ -72,13 +80,12 @@ def plan_json_of(
     if not place:
         place.append(_make_template(required, keys))
     if (template := place[0]) is None:
-        return _plan_anew(documents, condition, keys, is_narrowed_by_rql)
+        return None
     try:
         texts = [_encode(convert(values[slot]) if convert else values[slot]) for slot, convert in template.slots]
     except NeedsClient, ValueError:  # as for a long decimal, or a string with a lone surrogate
-        return _plan_anew(documents, condition, keys, is_narrowed_by_rql)
-    plan_json = template.text % tuple(texts)
-    return plan_json if len(plan_json) <= PLAN_SIZE_BYTES_MAX - _PLAN_OPTIONS_SIZE_BYTES else None
+        return None
+    return template.text % tuple(texts)
 
 
 def _has_one_class(model: Model[Any]) -> bool:
@@ -107,7 +114,7 @@ def _plan_anew(
             return None
     except NeedsClient:
         return None
-    return plan_json if len(plan_json) <= PLAN_SIZE_BYTES_MAX - _PLAN_OPTIONS_SIZE_BYTES else None
+    return plan_json
 
 
 def find_id_test(condition: Condition) -> IdAmong | None:

@@ -19,12 +19,13 @@ import builtins
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from functools import partial
+from functools import lru_cache, partial
 from operator import attrgetter
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from pynori import limits
 from pynori.api import queries
@@ -35,7 +36,7 @@ from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
 from pynori.api.models import model_of
-from pynori.api.names import folded, quoted
+from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.querying import bounds, certain_finds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
 from pynori.api.querying.assignments import Assignments
@@ -141,7 +142,7 @@ class Selection[T]:
         return f"Selection({', '.join(parts)})"
 
     def _with(self, **parts: Any) -> Selection[T]:
-        return Selection(self._documents, self._scope, self._query._replace(**parts))
+        return Selection(self._documents, self._scope, replace(self._query, **parts))
 
     def where(self, *conditions: Condition | str, **parameters: Any) -> Selection[T]:
         """Add conditions, all of which must hold.
@@ -151,43 +152,24 @@ class Selection[T]:
             parameters: The values of the `$name` parameters in those strings. `shard_context`, a document id or a list
                 of them, limits the selection to the shards of those ids.
         """
-        earlier_conditions, order, limit, offset, includes, skips_invalid, shard_context = self._query
-        if "shard_context" in parameters:
-            shard_context = queries.take_shard_context(parameters, conditions) or shard_context
-        query = Criteria(
-            earlier_conditions + conditions_of(self._documents, conditions, parameters),
-            order,
-            limit,
-            offset,
-            includes,
-            skips_invalid,
-            shard_context,
-        )
-        return Selection(self._documents, self._scope, query)
+        query = self._query
+        if "shard_context" in parameters and (shard_context := queries.take_shard_context(parameters, conditions)):
+            query = replace(query, shard_context=shard_context)
+        added = conditions_of(self._documents, conditions, parameters)
+        return Selection(self._documents, self._scope, replace(query, conditions=query.conditions + added))
 
     def order_by(self, *fields: Field) -> Selection[T]:
         """Sort by these fields as `sorted` would, with `None` first. `-field` sorts in descending order."""
+        root = self._documents.root
         keys = [
-            SortKey(field._path.under(self._documents.root), field._is_descending, field._ignores_case)
+            _sort_key(field._path.under(root), field._is_descending, field._ignores_case)
             for field in map(as_field, fields)
         ]
-        for key in keys:
-            if shapes.is_a(shapes.sole(key.path.kind), timedelta):
-                raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
-        conditions, _, limit, offset, includes, skips_invalid, shard_context = self._query
-        return Selection(
-            self._documents,
-            self._scope,
-            Criteria(conditions, tuple(keys), limit, offset, includes, skips_invalid, shard_context),
-        )
+        return Selection(self._documents, self._scope, replace(self._query, order=tuple(keys)))
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        conditions, order, _, offset, includes, skips_invalid, shard_context = self._query
-        query = Criteria(
-            conditions, order, _validate_count("limit", count), offset, includes, skips_invalid, shard_context
-        )
-        return Selection(self._documents, self._scope, query)
+        return Selection(self._documents, self._scope, replace(self._query, limit=_validate_count("limit", count)))
 
     def offset(self, count: int) -> Selection[T]:
         """Skip this many documents, for pagination."""
@@ -329,9 +311,9 @@ class Selection[T]:
         query = self._query
         if (page := certain_finds.read_page(self._documents, query, query.limit, COUNTED_WITH_PAGE_MAX)) is None:
             return None
-        texts = [msgspec.Raw(version.json) for version in page.versions]
-        results = self._results_of(Answer(texts, {}, len(texts), f"find/{self._documents.name}"))
-        results.know(page.objects)
+        documents = self._documents
+        results = Results.of_find(documents.model, documents.name, page.versions, page.objects)
+        results.homes = documents.database.classes.homes
         if page.total < UNCOUNTED:
             results.total = page.total
         else:
@@ -874,6 +856,13 @@ def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, An
     unused.difference_update(names.values())
     text = "".join("{}" if index in names else escaped(piece) for index, piece in enumerate(pieces))
     return Rql(Clause(f"({text})", tuple(parameters[name] for name in names.values())))
+
+
+@lru_cache(NAMES_CACHED)
+def _sort_key(path: FieldPath, is_descending: bool, ignores_case: bool) -> SortKey:
+    if shapes.is_a(shapes.sole(path.kind), timedelta):
+        raise InvalidArgument(f"queries cannot sort by a timedelta, got '{path.title}'. Store seconds.")
+    return SortKey(path, is_descending, ignores_case)
 
 
 def _validate_count(name: str, count: int) -> int:
