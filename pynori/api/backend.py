@@ -78,7 +78,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     twin_id: str = ""  # The put must not create a document if its collection has this one (`twins.py`).
 
 
-def _validate_id(id: object) -> None:
+def validate_id(id: object) -> None:
     """Raise InvalidArgument unless an id is a string with a form in UTF-8, and LimitExceeded if that is too long."""
     if not isinstance(id, str):
         raise InvalidArgument(f"an id must be a string, got {id!r:.60}")
@@ -130,7 +130,7 @@ class Transaction:
         if self._native is not None:
             _add_native(self._native, command)
         elif not (type(id) is str and id.isascii() and len(id) <= limits.ID_SIZE_BYTES_MAX):
-            _validate_id(id)
+            validate_id(id)
         self.commands.append(command)
         self.keeps_expiry |= command.keeps_expiry
         self.size_bytes += len(command.body or b"") + len(id)

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from pynori import limits
 from pynori.api import edits, frameworks, keys, queries, twins
-from pynori.api.backend import Amounts, Command, Transaction, incremented
+from pynori.api.backend import Amounts, Command, Transaction, incremented, validate_id
 from pynori.api.batch import Batch
 from pynori.api.catalog import index_of
 from pynori.api.connected import Connected, running_transactions
@@ -310,7 +310,7 @@ class Collection[T]:
         key = self.documents.given_key(value, id)
         if batch is None:
             return self._put_by_key(value, members, key, expected_change_vector)
-        whole_id = self.documents.prefix if key is None else self.documents.existing_id(key)
+        whole_id = self.documents.prefix if key is None else self.documents.existing_id(key, is_for_put=True)
         return self._put(value, members, whole_id, expected_change_vector, batch)
 
     def _put_by_key(self, value: Any, members: Members | bytes, key: Key | None, expected: str | None) -> str:
@@ -326,6 +326,8 @@ class Collection[T]:
         if len(id) > _SAFE_ID_LENGTH and not is_possible_id(id):  # The key may still be short enough for a bare id.
             [id], checks = documents.places_of([key], reads_all=True)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
+            if not id.isascii():  # The engine's error would not show the id.
+                validate_id(id)
             command = documents.command_for(value, members, id, expected)
             try:
                 return self._database.put(command, *checks).id

@@ -281,6 +281,10 @@ class Model[T]:
         is_whole = isinstance(value, Document) and "@projection" not in value.metadata
         return value.id or None if is_whole and folded(value.collection) == folded(collection) else None
 
+    def id_field_of(self, value: Any) -> object:
+        """Return what a value has in the id field of the class, or None."""
+        return None
+
     def fixed_key_of(self, value: Any) -> Key | None:
         """Return the number or UUID in a value's field `id`, or None.
 

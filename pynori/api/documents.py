@@ -85,7 +85,7 @@ class Documents[T]:
         """Generate an id, as `Backend.new_id` does. Its key is an integer if the class asks for one."""
         return self.database.backend.new_id(prefix, waiting_in, not self.model.numbers_ids)
 
-    def existing_id(self, key: Key, is_for_write: bool = False) -> str:
+    def existing_id(self, key: Key, is_for_write: bool = False, is_for_put: bool = False) -> str:
         """Return the id of the document that a key names or, if there is none, the id under which to write it."""
         if len(ids := self.ids_for(key)) == 1:
             return ids[0]
@@ -93,28 +93,35 @@ class Documents[T]:
         if database.backend.is_local and not any(map(database.read, ids)):
             return self.id_of(key)
         versions = database.backend.load(ids, is_for_write)
-        return self._id_among(key, self._own_among(versions), self._moved_among(versions))
+        own = self._own_among(versions)
+        if is_for_put:
+            self._refuse_moved([key], own, versions)
+        return self._id_among(key, own)
 
-    def _id_among(self, key: Key, own: Mapping[str, Stored], moved: Mapping[str, Stored]) -> str:
-        """Return the id under which to write a key. `own` and `moved` are results of `_own_among` and `_moved_among`.
-
-        Two results make the writer refuse a put: an id that has another spelling, and that of a document which a rename
-        has moved away. A program that still uses the old name would otherwise store its change as a second document.
-        """
-        if (stored := self._only_named(key, own)) is not None:
+    def _id_among(self, key: Key, versions: Mapping[str, Stored]) -> str:
+        """Return the id under which to write a key, given the collection's documents by their folded ids."""
+        if (stored := self._only_named(key, versions)) is not None:
             return stored.id
         other_id = keys.other_id_of(self.prefix, key)
-        if folded(other_id) in own:
-            return other_id
-        stored = _first_named(self.ids_for(key), moved) if moved else None
-        return self.id_of(key) if stored is None else stored.id
+        # The writer refuses an id that has another spelling, and names that.
+        return other_id if folded(other_id) in versions else self.id_of(key)
 
-    def _moved_among(self, versions: Mapping[str, Stored]) -> dict[str, Stored]:
-        """Return those of some documents, by their folded ids, that are under a later name of this collection."""
-        if all(map(self.is_in_collection, versions.values())):
-            return {}
+    def _refuse_moved(self, put_keys: Iterable[Key], own: Mapping[str, Stored], versions: Mapping[str, Stored]) -> None:
+        """Raise CollectionMismatch for a key whose document a rename has moved away. `own` is a part of `versions`.
+
+        A program that still uses the old name would otherwise store its change as a second document.
+        """
+        if len(own) == len(versions):
+            return
         names = set(map(folded, later_names(self.database.backend, self.name)))
-        return {id: stored for id, stored in versions.items() if folded(stored.collection) in names}
+        moved = {id: stored for id, stored in versions.items() if folded(stored.collection) in names}
+        for key in put_keys:
+            ids = self.ids_for(key)
+            if (stored := _first_named(ids, moved)) is not None and _first_named(ids, own) is None:
+                raise CollectionMismatch(
+                    f"document '{stored.id}' has moved from '{self.name}' to '{stored.collection}'. Put it there or, "
+                    f"for a new document, pass the id '{self.id_of(key)}'."
+                )
 
     def _own_among(self, versions: Mapping[str, Stored]) -> dict[str, Stored]:
         return {id: stored for id, stored in versions.items() if self.is_in_collection(stored)}
@@ -162,12 +169,12 @@ class Documents[T]:
             pairs = [(key, other_id) for key, other_id in pairs if folded(other_id) in used]
         used = self._read_any([id for key, other_id in pairs for id in (*self.ids_for(key), other_id)])
         own = self._own_among(used)
-        moved = self._moved_among(used)
-        ids = [self._id_among(key, own, moved) if used else self.id_of(key) for key in given_keys]
+        self._refuse_moved(given_keys, own, used)
+        ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
         checks = {}
         written_ids = set(ids)
         for key, id, other_id in zip(given_keys, ids, other_ids, strict=True):
-            unused_id = self.id_of(key) if used and folded(id) == folded(other_id) else other_id
+            unused_id = self.id_of(key) if own and folded(id) == folded(other_id) else other_id
             has_twin = unused_id in written_ids or (own and _first_named([unused_id], own) is not None)
             if has_twin and folded(id) not in own:
                 raise keys.twin_collision(id, unused_id)
@@ -182,7 +189,7 @@ class Documents[T]:
     def given_id(self, value: Any, key: Key | None) -> str:
         """Return the id under which to store a value. If it ends with a slash, a number has yet to be generated."""
         key = self.given_key(value, key)
-        return self.prefix if key is None else self.existing_id(key, is_for_write=True)
+        return self.prefix if key is None else self.existing_id(key, is_for_write=True, is_for_put=True)
 
     def given_key(self, value: Any, key: Key | None) -> Key | None:
         """Return the key that the caller has given, or else the value's own, or None if an id has to be generated."""

@@ -321,7 +321,7 @@ class ObjectModel(Model[T]):
     def text(self, value: Any) -> bytes:
         if not self._has_good_aliases:
             self._require_good_aliases()
-        return object_text(value, self._dump, type(value) is self._self_serializing_class)
+        return self._text_of(value)
 
     def replaces_plainly(self, value: Any, text: bytes) -> bool:
         self.prepare(writes=True)
@@ -432,6 +432,11 @@ class ObjectModel(Model[T]):
                 "`int | None`."
             )
         return None if key == "" else key
+
+    def id_field_of(self, value: Any) -> object:
+        if self._id is None:
+            return None
+        return value.get(self._id.attribute) if isinstance(value, dict) else getattr(value, self._id.attribute, None)
 
     def fixed_key_of(self, value: Any) -> Key | None:
         return None if self._id is None or self._id_is_text else getattr(value, self._id.attribute, None)

@@ -55,7 +55,7 @@ def rename(documents: Documents[Any], new_name: str, *, merge: bool, full_ids: b
     validate_name(documents.name)
     validate_name(new_name)
     for name, flag in ("merge", merge), ("full_ids", full_ids):
-        if flag not in (True, False):
+        if flag not in (True, False, None):  # "no" would count as true.
             raise InvalidArgument(f"{name} must be True or False, got {flag!r:.60}")
     database.refuse_in_transaction()
     if documents.model.is_partial():

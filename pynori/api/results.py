@@ -104,18 +104,11 @@ class Results[T]:
     """The results of a query: a read-only sequence held in memory, and an Arrow table for data frame libraries.
 
     The rows of a `select` are dicts; `of` converts them to a class.
-
-    Attributes:
-        index: The name of the index that was used. `index(value)` also finds a position, as in a list.
-        is_stale: Whether the index was missing some writes. This requires `allow_stale=True`.
-        highlightings: The output of `include highlight(...)`.
-        explanations: The output of `include explanations()`.
-        timings: The output of `include timings()`.
     """
 
     _rql = ""
     _selected_kinds: dict[str, Any] | None = None  # of each column of a `select` that has decimals
-    _found: tuple[str, Sequence[Stored]] | None = None  # the arguments of `of_find` from which `_answer` is made
+    _found: tuple[str, Sequence[Stored]] | None = None  # the arguments of `_of_find` from which `_answer` is made
     model: Model[Any] | None = None  # that of the collection, which knows the class of unmarked documents
     homes = NO_HOMES  # where `related` looks for keys
     count_ahead: Callable[[], object] | None = None  # Computes `total` in advance, for the asyncio API.
@@ -133,7 +126,7 @@ class Results[T]:
         self._rql = rql
 
     @classmethod
-    def of_find(cls, model: Model[T], collection: str, versions: Sequence[Stored], objects: list[T]) -> Results[T]:
+    def _of_find(cls, model: Model[T], collection: str, versions: Sequence[Stored], objects: list[T]) -> Results[T]:
         """Return the results of a find, whose objects are built. Most programs never need their JSON."""
         frameworks.encode_as_list(Results)
         results = cls.__new__(cls)
@@ -152,24 +145,29 @@ class Results[T]:
 
     @cached_property
     def index(self) -> _IndexName:
+        """The name of the index that was used. `index(value)` also finds a position, as in a list."""
         name = _IndexName(self._answer.index_name or "")
         name.rows = self._rows
         return name
 
     @cached_property
     def is_stale(self) -> bool:
+        """Whether the index was missing some writes. This requires `allow_stale=True`."""
         return self._answer.is_stale
 
     @cached_property
     def highlightings(self) -> dict[str, Any]:
+        """The output of `include highlight(...)`."""
         return self._answer.highlightings or {}
 
     @cached_property
     def explanations(self) -> dict[str, Any]:
+        """The output of `include explanations()`."""
         return self._answer.explanations or {}
 
     @cached_property
     def timings(self) -> dict[str, Any]:
+        """The output of `include timings()`."""
         return self._answer.timings or {}
 
     @cached_property

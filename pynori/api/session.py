@@ -46,7 +46,14 @@ from pynori.api.tracking import Differences, State, Tracked, replace_state
 from pynori.api.unconfirmed_saves import UnconfirmedSaves
 from pynori.api.undo_log import UndoLog
 from pynori.api.write_order import ordered
-from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError, SaveNotConfirmed
+from pynori.errors import (
+    CollectionMismatch,
+    ConcurrencyError,
+    InvalidArgument,
+    LimitExceeded,
+    PynoriError,
+    SaveNotConfirmed,
+)
 from pynori.runtime.scheduling.threads import sleep
 
 if TYPE_CHECKING:
@@ -511,8 +518,7 @@ class Session:
         self._warn_if_ended()
         already_tracked = self._tracked_of(value)
         if already_tracked is not None:
-            if id is not None and not is_key_of(already_tracked.collection.prefix, id, already_tracked.id):
-                raise InvalidArgument(f"this object is already in the session as '{already_tracked.id}'")
+            self._require_same_place(already_tracked, id, collection)
             return already_tracked.id
         documents = self._collection_for(value, id, collection)
         whole_id = documents.given_id(value, id)
@@ -522,6 +528,7 @@ class Session:
             while self._is_tracked(whole_id):  # The program has chosen it for an object that is not saved yet.
                 whole_id = documents.new_id(whole_id[: whole_id.rfind("/") + 1], self)
         self._require_own_spelling(documents, whole_id)
+        self._refuse_other_collection(documents, whole_id)
         self._refuse_generated_number(whole_id)
         if self._guards_reads:
             self._undo_log.watch(value)
@@ -530,8 +537,7 @@ class Session:
         self._deferred.discard(whole_id)
         if (earlier := self._tracked.get(key)) is not None:
             self._forget(earlier)
-            earlier.value = value
-            earlier.collection = documents
+            earlier.replace_value(value, documents)
             return self._track(earlier).id
         tracked = self._track(Tracked(whole_id, value, documents, None))
         if is_generated:
@@ -541,6 +547,28 @@ class Session:
             stored = self._known[key]
             tracked.expected = "" if stored is None else stored.change_vector
         return whole_id
+
+    def _require_same_place(self, tracked: Tracked, id: Key | None, kind: Kind | None) -> None:
+        """Raise InvalidArgument if the put of a tracked object asks for another document than its own."""
+        is_own_id = id is None or is_key_of(tracked.collection.prefix, id, tracked.id)
+        if not is_own_id or not _has_name(tracked, self._name_of(kind)):
+            raise InvalidArgument(f"this object is already in the session as '{tracked.id}'. Put a copy with no id.")
+
+    def _name_of(self, kind: Kind | None) -> str | None:
+        return kind if kind is None or isinstance(kind, str) else self._collection(kind).name
+
+    def _refuse_other_collection(self, documents: Documents[Any], id: str) -> None:
+        """Raise CollectionMismatch if the session has read or saved a document of another collection under an id."""
+        key = folded(id)
+        tracked = self._tracked.get(key)
+        if tracked is not None and not tracked.is_unsaved:
+            name = tracked.collection.name
+        elif (stored := self._known.get(key)) is not None and key not in self._deleted:
+            name = stored.collection
+        else:
+            return
+        if folded(name) != folded(documents.name):
+            raise CollectionMismatch(f"the id '{id}' is taken by a document of the collection '{name}'")
 
     def _is_tracked(self, id: str) -> bool:
         """Return whether the session has an object under any spelling of an id."""
@@ -644,8 +672,8 @@ class Session:
         elif isinstance(what, str):
             self._require_id(what)
             self._delete_id(str.__str__(what), None)
-        else:
-            self._delete_object(self._required(what))
+        elif _has_name(tracked := self._required(what), self._name_of(collection)):
+            self._delete_object(tracked)
 
     def _require_id(self, id: str) -> None:
         """Refuse a string that may be a key, since a delete would take it for an id and do nothing."""
@@ -660,7 +688,7 @@ class Session:
         if self._other_spelling(id):
             return
         if (tracked := self._tracked.get(key)) is not None:
-            if collection is None or folded(collection) == folded(tracked.collection.name):
+            if _has_name(tracked, collection):
                 self._delete_object(tracked)
             return
         earlier = self._deleted.get(key)
@@ -675,12 +703,18 @@ class Session:
         self._deleted.setdefault(key, (Command(id, None, only_collection=collection), DocumentEvent(id, None, {})))
 
     def _delete_object(self, tracked: Tracked) -> None:
+        # The id of an object that was put without a read may be that of a document in another collection.
+        collection = tracked.collection.name if tracked.expected is None else None
+        stored = None if collection is None else self._database.backend.head(tracked.id)
         self._forget(tracked)
+        if stored is not None and not _is_in(stored, collection):
+            return
         if tracked.expected != "":  # Otherwise the object was never saved, and its id is known to be free.
             earlier = self._deleted.get(folded(tracked.id))
             was_spared = earlier and tracked.expected and earlier[0].id != tracked.id  # by that of another spelling
             if earlier is None or was_spared:
-                self._deleted[folded(tracked.id)] = Command(tracked.id, None, tracked.expected), tracked.event()
+                command = Command(tracked.id, None, tracked.expected, only_collection=collection)
+                self._deleted[folded(tracked.id)] = command, tracked.event()
 
     def _forget(self, tracked: Tracked) -> None:
         del self._tracked[folded(tracked.id)], self._by_object[id(tracked.value)]
@@ -868,6 +902,10 @@ class _Scope:
 
     def delete(self, record: object) -> None:
         self._session.delete(record)
+
+
+def _has_name(tracked: Tracked, collection: str | None) -> bool:
+    return collection is None or folded(collection) == folded(tracked.collection.name)
 
 
 def _is_in(stored: Stored, collection: str | None) -> bool:

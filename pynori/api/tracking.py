@@ -31,13 +31,14 @@ from pynori.api.document import (
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
 from pynori.api.increments import add_amounts, decode_exactly, has_long_number
+from pynori.api.keys import is_key_of
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.layouts import Layout
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import set_field
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
-from pynori.errors import DocumentDoesNotFit
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -88,6 +89,7 @@ class Tracked:
         else:
             self.metadata = own_metadata(stored.json)
         self.is_generated = False
+        self._id_field = collection.model.id_field_of(value) if collection.model.shapes else None
         self._metadata_source = value if isinstance(value, Document) else None  # A later put may replace `value`.
         self._has_kept_expiry = False  # The last save may have stored another expiry than that of `metadata`.
         self._saved: State | None = None  # The `_state` when it was last read or saved. None if it never was.
@@ -97,9 +99,17 @@ class Tracked:
         self._baseline_value = value
         self._stored_metadata: Members = {}  # It is set when the stored version is parsed.
         self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
+        self._is_all = False  # The document has never had anything that the object lacks.
         if stored is not None:
             state = self._state()
+            self._is_all = state.is_all_of(stored.json)
             self._note_version(stored.json, state, self._layout_for(stored.json, state))
+
+    def replace_value(self, value: Any, collection: Documents[Any]) -> None:
+        """Take another object that the program has put under this id."""
+        self.value = value
+        self.collection = collection
+        self._id_field = collection.model.id_field_of(value)
 
     def _layout_for(self, text: bytes, state: State) -> Layout | None:
         model = self.collection.model
@@ -133,6 +143,11 @@ class Tracked:
         return State(self.collection.model.text(self.value), to_json(self.metadata))
 
     @property
+    def is_unsaved(self) -> bool:
+        """Whether the object was put, and no document has been read or written for it."""
+        return self._saved is None
+
+    @property
     def has_changed(self) -> bool:
         return self.changed_state() is not None
 
@@ -163,6 +178,8 @@ class Tracked:
         An asyncio save may run in a thread while a task edits the object. The object is then encoded again.
         """
         state = state or self._state()
+        if self.collection.model.shapes:
+            self._require_own_id()
         if self._needs_no_merge(state):
             return Put(Command(self.id, state.text[:-1] + self.collection.ending, self.expected), state, None)
         for _ in range(_ENCODINGS_MAX - 1):
@@ -177,6 +194,15 @@ class Tracked:
             state = later_state
         return self._put(state)  # The state was taken first, so a further edit still counts as a change.
 
+    def _require_own_id(self) -> None:
+        """Raise InvalidArgument if the program has changed the object's id field, which cannot move its document."""
+        key = self.collection.model.id_field_of(self.value)
+        if key != self._id_field and not is_key_of(self.collection.prefix, key, self.id):
+            raise InvalidArgument(
+                f"a save cannot change the id of '{self.id}'. Put a copy of the object under the new id or, for a "
+                "generated one, without any."
+            )
+
     def _needs_no_merge(self, state: State) -> bool:
         """Return whether the stored version has nothing that the object lacks, and its new JSON can replace that."""
         saved = self._saved
@@ -185,11 +211,12 @@ class Tracked:
             and self._unparsed is not None
             and self.value is self._baseline_value
             and not self._has_kept_expiry
-            and saved.is_all_of(self._unparsed)
+            and self._is_all
             and state.metadata == saved.metadata
             and self.collection.ending == b',"@metadata":%b}' % state.metadata
             and state.text != b"{}"
             and b'"@metadata"' not in state.text
+            and _keeps_order(saved, state)
             and self.collection.model.replaces_plainly(self.value, state.text)
         )
 
@@ -283,9 +310,16 @@ class Tracked:
         assert put.command.body is not None
         self.expected = written.change_vector
         self._has_kept_expiry = put.command.keeps_expiry
+        self._is_all = self._is_all and put.state.is_all_of(put.command.body)
         self._note_version(put.command.body, put.state, put.layout)
         if isinstance(self.value, Document):
             self.value.note(written)
+
+
+def _keeps_order(before: State, after: State) -> bool:
+    """Return whether an object still begins with the properties that it had, in their order."""
+    names = list(members_of(before.text))
+    return list(members_of(after.text))[: len(names)] == names
 
 
 def replace_state(value: Any, fresh: Any) -> None:

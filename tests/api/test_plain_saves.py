@@ -41,7 +41,7 @@ METADATA = ["", ',"owner":"ada"', ',"@expires":"2999-01-01T00:00:00.0000000Z","@
 def change(rand, session, value):
     fields = value if isinstance(value, dict) else vars(value)
     lines = fields.setdefault("lines", [])
-    match rand.randrange(6):
+    match rand.randrange(7):
         case 0 | 1:
             fields["count"] = rand.choice([2, 3, 4, 5, -1, "many", None])
         case 2:
@@ -51,6 +51,8 @@ def change(rand, session, value):
         case 4:
             lines.clear()
         case 5:
+            fields["count"] = 7 if fields.pop("count", 0) else 8  # This moves it to the end.
+        case 6:
             session.metadata(value)["owner"] = "bob"
 
 
@@ -85,6 +87,16 @@ def test_a_save_without_a_merge_stores_the_same(kind, monkeypatch):
     assert set(verdicts) == {True, False}
     monkeypatch.setattr(Tracked, "_needs_no_merge", lambda *_: False)
     assert plain == list(outcomes(kind))
+
+
+def test_a_number_that_returns_after_a_save_keeps_its_digits(memory):
+    memory.put("rows/1", '{"k":1,"a":0.1234567890123456789012,"@metadata":{"@collection":"Rows"}}')
+    with memory.session() as session:
+        row = session.get("Rows", 1)
+        number = row.pop("a")
+        session.save()
+        row["a"] = number
+    assert b"0.1234567890123456789012" in memory.get_json("rows/1")
 
 
 @pytest.mark.parametrize(("kind", "call_count_max"), [(dict, 65), (Cart, 100)])

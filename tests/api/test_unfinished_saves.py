@@ -7,6 +7,7 @@ import pytest
 
 from pynori.api.aio import AsyncDatabase
 from pynori.api.mapping.identities import Baseline
+from pynori.api.object_model import ObjectModel
 from pynori.errors import ConcurrencyError, InvalidArgument, OutcomeNotKnown, Overloaded
 
 
@@ -45,18 +46,21 @@ def test_an_edit_during_a_save_is_stored_by_the_next(db, monkeypatch, is_new, is
     assert parts[1] == Part(0)
 
 
-def test_an_edit_while_the_object_is_encoded_is_stored(memory, monkeypatch):
+@pytest.mark.parametrize(
+    ("unknown_fields", "owner", "step"), [({"shelf": 7}, Baseline, "merged"), ({}, ObjectModel, "replaces_plainly")]
+)
+def test_an_edit_while_the_object_is_encoded_is_stored(memory, monkeypatch, unknown_fields, owner, step):
     parts = memory.collection(Part)
     session = memory.session()
-    part = session.get(Part, parts.put(Part(0), id=1))
+    part = session.get(Part, memory.collection("Parts").put({"stock": 0, **unknown_fields}, id=1))
     part.stock = 1
-    merged = Baseline.merged
+    run_step = getattr(owner, step)
 
-    def edit_and_merge(baseline, after, value):
+    def edit_and_run(*arguments):
         part.stock = 2
-        return merged(baseline, after, value)
+        return run_step(*arguments)
 
-    monkeypatch.setattr(Baseline, "merged", edit_and_merge)
+    monkeypatch.setattr(owner, step, edit_and_run)
     session.save()
     assert parts[1] == Part(2)
     assert session.changes() == {}

@@ -74,7 +74,7 @@ def fill_template(condition: Condition, keys: tuple[SortKey, ...]) -> bytes | No
             return None
         shape += type(test), test.path, *map(type, test.operands)
         values += test.operands
-    if not required and not keys:
+    if not required and not keys:  # Whether it takes archived documents depends on RQL.
         return None
     place = _place_of(*shape)
     if not place:

@@ -312,7 +312,7 @@ class Selection[T]:
         if (page := certain_finds.read_page(self._documents, query, query.limit, COUNTED_WITH_PAGE_MAX)) is None:
             return None
         documents = self._documents
-        results = Results.of_find(documents.model, documents.name, page.versions, page.objects)
+        results = Results._of_find(documents.model, documents.name, page.versions, page.objects)
         results.homes = documents.database.classes.homes
         if page.total < UNCOUNTED:
             results.total = page.total

@@ -1,5 +1,6 @@
 """A move takes no key away unasked, and nothing that is read from a moved document is stored as a second one."""
 
+from copy import copy
 from dataclasses import asdict, make_dataclass
 from uuid import UUID
 
@@ -161,6 +162,7 @@ def put_in_session(db, users, key):
 
 PUTS = [
     lambda db, users, key: users.put({"n": 2}, id=key),
+    lambda db, users, key: users.insert({"n": 2}, id=key),
     lambda db, users, key: users.put_many([{"n": 2, "key": key}], id="key"),
     put_in_batch,
     put_in_session,
@@ -177,12 +179,55 @@ def test_a_program_on_the_old_name_stores_no_second_document(db, key):
     for put in PUTS:
         with pytest.raises(CollectionMismatch):
             put(db, users, key)
-    with pytest.raises(AlreadyExists):
-        users.insert({"n": 2}, id=key)
     assert not users.delete(key)
     assert (len(users), contents(db)) == (0, {str(key): 1})
     assert db.collection("Others").put({}, id=key) == f"others/{key}"
     assert users.put({}, id=users.id_of(key)) == f"users/{key}"
+
+
+def test_a_put_that_a_session_takes_back_deletes_no_moved_document(db):
+    id = db.collection("Orders").put({"n": 1})
+    db.collection("Orders").rename("Archive", full_ids=True)
+    with db.session() as session:
+        session.put(order := {"n": 2}, id=id, collection="Orders")
+        session.delete(order)
+        for name, expected in ("Orders", None), ("Archive", {"n": 1}):
+            assert session.get(name, id) == expected
+            with pytest.raises(CollectionMismatch):
+                session.put(order, id=id, collection="Orders")
+        session.delete(session.get("Archive", id), collection="Orders")
+    assert contents(db) == {id: 1}
+
+
+@pytest.mark.parametrize("kind", [dict, *order_classes(int)])
+def test_a_session_does_not_ignore_where_an_object_is_put(db, kind):
+    orders, archive = db.collection(kind, "Orders"), db.collection(kind, "Archive")
+    orders.put({"id": 1, "n": 5}, id=1)
+    with db.session() as session:
+        order = session.get(orders, 1)
+        for target in (archive, "Archive"):
+            with pytest.raises(InvalidArgument, match="Put a copy"):
+                session.put(order, collection=target)
+        assert {session.put(order, collection=same) for same in (orders, "orders", None)} == {"orders/1"}
+        session.put(copy(order), id=1, collection=archive)
+        session.delete(order)
+    assert (len(orders), contents(db)) == (0, {"archive/1": 5})
+
+
+@pytest.mark.parametrize(("id_type", "new_id"), [(int, 2), (int | None, None), (str, "2"), (str | None, None)])
+def test_a_save_does_not_change_the_id_field(db, id_type, new_id):
+    for kind in order_classes(id_type):
+        orders = db.collection(kind, "Orders")
+        orders.put(original := kind(id=1 if id_type in (int, int | None) else "1", n=1))
+        for reads, puts in (True, False), (False, True), (True, True):
+            session = db.session()
+            order = session.get(orders, 1) if reads else None
+            if puts:
+                session.put(order := copy(original), collection=orders)
+            order.id = new_id
+            with pytest.raises(InvalidArgument, match="cannot change the id"):
+                session.save()
+        assert list(orders) == [original]
 
 
 def test_an_upsert_on_the_old_name_stores_no_second_document(db):
