@@ -552,17 +552,16 @@ class Session:
         """Raise InvalidArgument if the put of a tracked object asks for another document than its own."""
         is_own_id = id is None or is_key_of(tracked.collection.prefix, id, tracked.id)
         if not is_own_id or not _has_name(tracked, self._name_of(kind)):
-            raise InvalidArgument(f"this object is already in the session as '{tracked.id}'. Put a copy with no id.")
+            raise InvalidArgument(f"this object is already in the session as '{tracked.id}'. Copy it with a new id.")
 
     def _name_of(self, kind: Kind | None) -> str | None:
         return kind if kind is None or isinstance(kind, str) else self._collection(kind).name
 
     def _refuse_other_collection(self, documents: Documents[Any], id: str) -> None:
-        """Raise CollectionMismatch if the session has read or saved a document of another collection under an id."""
+        """Raise CollectionMismatch if the session has read or written a document of another collection under an id."""
         key = folded(id)
-        tracked = self._tracked.get(key)
-        if tracked is not None and not tracked.is_unsaved:
-            name = tracked.collection.name
+        if (entry := self._tracked.get(key) or self._deferred.targets.get(key)) is not None:
+            name = entry.collection.name
         elif (stored := self._known.get(key)) is not None and key not in self._deleted:
             name = stored.collection
         else:
@@ -674,6 +673,8 @@ class Session:
             self._delete_id(str.__str__(what), None)
         elif _has_name(tracked := self._required(what), self._name_of(collection)):
             self._delete_object(tracked)
+        else:
+            raise InvalidArgument(f"this object is in the collection '{tracked.collection.name}'. Pass no collection=.")
 
     def _require_id(self, id: str) -> None:
         """Refuse a string that may be a key, since a delete would take it for an id and do nothing."""

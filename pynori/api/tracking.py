@@ -143,11 +143,6 @@ class Tracked:
         return State(self.collection.model.text(self.value), to_json(self.metadata))
 
     @property
-    def is_unsaved(self) -> bool:
-        """Whether the object was put, and no document has been read or written for it."""
-        return self._saved is None
-
-    @property
     def has_changed(self) -> bool:
         return self.changed_state() is not None
 
@@ -199,8 +194,8 @@ class Tracked:
         key = self.collection.model.id_field_of(self.value)
         if key != self._id_field and not is_key_of(self.collection.prefix, key, self.id):
             raise InvalidArgument(
-                f"a save cannot change the id of '{self.id}'. Put a copy of the object under the new id or, for a "
-                "generated one, without any."
+                f"a save cannot change the id of '{self.id}'. Put a copy of the object, whose id field has the new "
+                "id or, for a generated one, none."
             )
 
     def _needs_no_merge(self, state: State) -> bool:

@@ -195,8 +195,14 @@ def test_a_put_that_a_session_takes_back_deletes_no_moved_document(db):
             assert session.get(name, id) == expected
             with pytest.raises(CollectionMismatch):
                 session.put(order, id=id, collection="Orders")
-        session.delete(session.get("Archive", id), collection="Orders")
+        with pytest.raises(InvalidArgument, match="in the collection 'Archive'"):
+            session.delete(session.get("Archive", id), collection="Orders")
     assert contents(db) == {id: 1}
+    with db.session() as session:
+        session.update("Archive", id, n=9)
+        with pytest.raises(CollectionMismatch):
+            session.put(order, id=id, collection="Orders")
+    assert contents(db) == {id: 9}
 
 
 @pytest.mark.parametrize("kind", [dict, *order_classes(int)])
@@ -206,7 +212,7 @@ def test_a_session_does_not_ignore_where_an_object_is_put(db, kind):
     with db.session() as session:
         order = session.get(orders, 1)
         for target in (archive, "Archive"):
-            with pytest.raises(InvalidArgument, match="Put a copy"):
+            with pytest.raises(InvalidArgument, match="already in the session"):
                 session.put(order, collection=target)
         assert {session.put(order, collection=same) for same in (orders, "orders", None)} == {"orders/1"}
         session.put(copy(order), id=1, collection=archive)
