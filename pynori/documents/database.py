@@ -185,6 +185,7 @@ class Database:
         # What earlier reads have found, for later ones to build on. Any thread may replace these immutable values.
         self.flagged_etags: dict[Flag, FlaggedEtags] = {}
         self._row_counts: RowCounts | None = None
+        self._counting = threading.Lock()  # is held while a thread brings `_row_counts` up to date
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit, lambda: self.last_etag)
         self.tombstones.start()
@@ -580,7 +581,7 @@ class Database:
     @with_our_errors
     def collection_spaces(self) -> list[CollectionSpace]:
         """Count the rows of each collection and their bytes. The first call reads all rows, so use a thread."""
-        with closing(self.snapshot()) as snapshot:
+        with self._counting, closing(self.snapshot()) as snapshot:
             self._row_counts = counts = count_rows(snapshot, self._row_counts)
         return counts.collections
 
